@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 const NEVER: u64 = 0;
@@ -14,6 +15,9 @@ pub struct Lease {
     began_awake_ms: u64,
     renewed_ms: AtomicU64,
     renewed_awake_ms: AtomicU64,
+    doubted_ms: AtomicU64,
+    confirmed_ms: AtomicU64,
+    doubts: Notify,
 }
 
 /// Tokio's time stands still while the machine is suspended, and tests can pause it.
@@ -36,6 +40,9 @@ impl Lease {
             began_awake_ms: awake_ms(),
             renewed_ms: AtomicU64::new(NEVER),
             renewed_awake_ms: AtomicU64::new(NEVER),
+            doubted_ms: AtomicU64::new(NEVER),
+            confirmed_ms: AtomicU64::new(NEVER),
+            doubts: Notify::new(),
         }
     }
 
@@ -51,6 +58,33 @@ impl Lease {
         // Tokio's time says how long the answer took.
         let awake = awake_ms().saturating_sub(self.began_awake_ms).saturating_sub(now.saturating_sub(sent_ms));
         self.renewed_awake_ms.store(awake + 1, Ordering::Relaxed);
+    }
+
+    /// A connection to a voter has failed. The quorum may take this process for dead, and not wait for the lease's end.
+    pub fn doubt(&self) {
+        if self.renewed_ms.load(Ordering::Relaxed) != NEVER {
+            self.doubted_ms.store(self.ms(Instant::now()), Ordering::Relaxed);
+            self.doubts.notify_one();
+        }
+    }
+
+    /// For the task that sends the heartbeats: returns after the next [`Self::doubt`].
+    pub async fn doubted(&self) {
+        self.doubts.notified().await;
+        // A heartbeat of the same millisecond would not count as a later one.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+
+    /// As [`Self::renew`], when the broker has followed the metadata up to the answer. Ends earlier doubts.
+    pub fn confirm(&self, sent_at: Instant) {
+        self.renew(sent_at);
+        self.confirmed_ms.store(self.ms(sent_at), Ordering::Relaxed);
+    }
+
+    /// Whether the lease is over, or not confirmed since the last [`Self::doubt`].
+    pub fn is_in_doubt(&self) -> bool {
+        let doubted = self.doubted_ms.load(Ordering::Relaxed);
+        (doubted != NEVER && doubted >= self.confirmed_ms.load(Ordering::Relaxed)) || self.is_over()
     }
 
     /// Whether others may lead by now. Never before the first heartbeat.
@@ -69,6 +103,26 @@ impl Lease {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_later_heartbeat_with_the_metadata_ends_a_doubt() {
+        let lease = Lease::new(Duration::from_secs(9));
+        let sent_at = Instant::now();
+        lease.renew(sent_at);
+        assert!(!lease.is_in_doubt());
+
+        tokio::time::advance(Duration::from_millis(5)).await;
+        lease.doubt();
+        lease.doubted().await;
+        lease.confirm(sent_at);
+        assert!(lease.is_in_doubt() && !lease.is_over());
+
+        tokio::time::advance(Duration::from_millis(5)).await;
+        lease.renew(Instant::now());
+        assert!(lease.is_in_doubt(), "the broker may not know yet that it was fenced");
+        lease.confirm(Instant::now());
+        assert!(!lease.is_in_doubt());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_lease_counts_from_the_sending_of_the_heartbeat() {

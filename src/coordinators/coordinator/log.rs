@@ -108,6 +108,16 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// The offset after the last committed record. `None`: this broker does not lead the partition.
     fn end_offset(&self, partition: i32) -> Option<i64>;
 
+    /// See [`crate::types::lease::Lease::is_in_doubt`].
+    fn is_lease_in_doubt(&self) -> bool {
+        false
+    }
+
+    /// Whether another broker could lead the partition.
+    fn is_replicated(&self, _partition: i32) -> bool {
+        false
+    }
+
     /// When this broker adopted the partition from Kafka, if it did.
     fn adopted_at_ms(&self, _partition: i32) -> Option<i64> {
         None

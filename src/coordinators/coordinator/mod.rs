@@ -9,6 +9,7 @@
 //! answers after its records are committed, except where Kafka answers at once (at the end of a join phase).
 
 pub mod internal_topic;
+pub mod leadership;
 pub mod log;
 #[cfg(test)]
 pub mod memory_log;

@@ -112,6 +112,15 @@ impl CoordinatorLog for ReplicaLog {
         self.partition(partition, ANY_EPOCH).ok().map(|found| found.high_watermark())
     }
 
+    fn is_lease_in_doubt(&self) -> bool {
+        self.quorum_leader.cluster.lease().is_in_doubt()
+    }
+
+    fn is_replicated(&self, partition: i32) -> bool {
+        // If this broker has just learned of its successor, the append says so.
+        !self.partition(partition, ANY_EPOCH).is_ok_and(|found| found.leadership().replicas <= 1)
+    }
+
     fn adopted_at_ms(&self, partition: i32) -> Option<i64> {
         let topic_id = self.quorum_leader.cluster.image().topic_id(self.topic)?;
         let place = self.replicas.partition(topic_id, partition)?.log().place();

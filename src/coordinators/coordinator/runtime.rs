@@ -179,6 +179,11 @@ impl<S: Shard> Effects<S> {
         self.turn_to(Kind::End(end));
     }
 
+    /// Whether the decision writes something.
+    pub(super) fn has_content(&self) -> bool {
+        !self.entries.is_empty() || self.current.has_content()
+    }
+
     fn turn_to(&mut self, kind: Kind) {
         if !self.current.has_content() {
             self.current.kind = kind;
@@ -258,7 +263,7 @@ type Slots<S> = Arc<RwLock<HashMap<i32, Slot<S>>>>;
 
 /// The shards of the partitions that this broker leads.
 pub struct Runtime<S: Shard> {
-    log: Arc<dyn CoordinatorLog>,
+    pub(super) log: Arc<dyn CoordinatorLog>,
     clock: SharedClock,
     slots: Slots<S>,
     terms: AtomicU64,

@@ -12,8 +12,10 @@ use tracing::debug;
 use super::GroupCoordinator;
 use super::lost_tails::PartitionLeaders;
 use super::requests::{FetchRequest, FetchedOffset, FetchedTopic};
+use super::shard::GroupShard;
 use crate::client::offsets::{EARLIEST, Partition, list_once};
 use crate::cluster::MetadataImage;
+use crate::coordinator::runtime::Effects;
 use crate::types::{BrokerId, LeaderEpoch};
 
 const ANY_EPOCH: LeaderEpoch = -1;
@@ -32,10 +34,14 @@ impl GroupCoordinator {
     ) -> Result<Vec<FetchedTopic>, ResponseError> {
         // Consumers name their partitions. Tools that ask for all want to see what is stored.
         let names_partitions = request.topics.is_some();
-        let asked = self.write_at(self.partition_for(&group), move |shard, _| {
-            shard.fetch_offsets(&group, &request).map(|fetched| (fetched, shard.may_have_lost_offsets()))
-        });
-        let (mut fetched, may_have_lost_offsets) = asked.await?;
+        let asked = Arc::clone(&group);
+        let fetch = move |shard: &mut GroupShard, _: &mut Effects<GroupShard>| {
+            shard.fetch_offsets(&asked, &request).map(|fetched| (fetched, shard.may_have_lost_offsets()))
+        };
+        let (mut fetched, may_have_lost_offsets) = match names_partitions {
+            true => self.write(&group, fetch).await?,
+            false => self.write_at(self.partition_for(&group), fetch).await?,
+        };
 
         if let Some(leaders) = self.leaders.as_ref().filter(|_| may_have_lost_offsets && names_partitions) {
             let image = Arc::clone(&self.environment.topics().image);

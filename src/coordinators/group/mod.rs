@@ -173,8 +173,12 @@ impl GroupCoordinator {
                 }
             })
             .await;
-        match submitted {
+        let reply = match submitted {
             Ok(()) => receiver.await.unwrap_or_else(|_| JoinReply::refused(ResponseError::NotCoordinator, "")),
+            Err(error) => JoinReply::refused(error, ""),
+        };
+        match self.confirm_fencing(group_id, reply.error).await {
+            Ok(()) => reply,
             Err(error) => JoinReply::refused(error, ""),
         }
     }
@@ -195,8 +199,12 @@ impl GroupCoordinator {
                 }
             })
             .await;
-        match submitted {
+        let reply = match submitted {
             Ok(()) => receiver.await.unwrap_or_else(|_| SyncReply::refused(ResponseError::NotCoordinator)),
+            Err(error) => SyncReply::refused(error),
+        };
+        match self.confirm_fencing(group_id, reply.error).await {
+            Ok(()) => reply,
             Err(error) => SyncReply::refused(error),
         }
     }
@@ -580,12 +588,22 @@ impl GroupCoordinator {
         left
     }
 
+    /// As [`Self::write_at`], for a client of the group. A coordinator that may have been replaced finds out first.
     async fn write<R: Send + 'static, E: From<ResponseError> + Send + 'static>(
         &self,
         group_id: &str,
         decide: impl FnOnce(&mut GroupShard, &mut Effects<GroupShard>) -> Result<R, E> + Send + 'static,
     ) -> Result<R, E> {
-        self.write_at(self.partition_for(group_id), decide).await
+        self.in_time(self.runtime.decide_as_leader(self.partition_for(group_id), |_| false, decide)).await
+    }
+
+    /// A member ends when it is told that another one has its instance id. But this coordinator may have been replaced,
+    /// and know only the older one of the two.
+    async fn confirm_fencing(&self, group_id: &str, error: Option<ResponseError>) -> Result<(), ResponseError> {
+        match error {
+            Some(ResponseError::FencedInstanceId) => self.write(group_id, |_, _| Ok(())).await,
+            _ => Ok(()),
+        }
     }
 
     /// Runs `decide` on a shard. Answers after everything that was decided until then is committed; an error is
@@ -595,7 +613,10 @@ impl GroupCoordinator {
         partition: i32,
         decide: impl FnOnce(&mut GroupShard, &mut Effects<GroupShard>) -> Result<R, E> + Send + 'static,
     ) -> Result<R, E> {
-        let answered = self.runtime.decide(partition, decide);
+        self.in_time(self.runtime.decide(partition, decide)).await
+    }
+
+    async fn in_time<R, E: From<ResponseError>>(&self, answered: impl Future<Output = Result<R, E>>) -> Result<R, E> {
         // The records may still be committed. The client retries.
         tokio::time::timeout(self.config().offset_commit_timeout, answered)
             .await

@@ -40,6 +40,7 @@ use super::streams::records as streams_records;
 use super::streams::{StreamsChange, StreamsGroup};
 use super::telemetry::GroupMetrics;
 use super::topics::TopicHashes;
+use crate::coordinator::leadership::NoOp;
 use crate::coordinator::log::AppendError;
 use crate::coordinator::records::{CoordinatorRecord, FormatError, Replayed};
 use crate::coordinator::runtime::{Effects, Shard, client_error};
@@ -354,6 +355,12 @@ impl GroupShard {
 
     pub fn all_pending_offsets(&self) -> Vec<(OffsetKey, i64, super::records::CommittedOffset)> {
         self.offsets.all_pending()
+    }
+}
+
+impl NoOp for GroupShard {
+    fn no_op() -> CoordinatorRecord {
+        super::records::offset_tombstone("", "", -1)
     }
 }
 

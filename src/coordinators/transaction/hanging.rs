@@ -302,8 +302,8 @@ impl TransactionCoordinator {
         // Nor does a coordinator know a transaction that has just ended. So the first question fences nobody.
         let mut forgotten = self.not_pending(suspects, false).await.unwrap_or_default();
         forgotten.retain(|(open, _)| self.is_still_open(open));
-        // A deposed leader does not see the markers that its successor takes. Its lease ends first.
-        if self.markers.brokers.cluster.lease().is_over() {
+        // A deposed leader does not see the markers that its successor takes.
+        if self.markers.brokers.cluster.lease().is_in_doubt() {
             return;
         }
 
@@ -407,7 +407,7 @@ impl TransactionCoordinator {
         }
 
         // A deposed leader may only have missed the marker.
-        let fences = has_older_epoch && !self.markers.brokers.cluster.lease().is_over();
+        let fences = has_older_epoch && !self.markers.brokers.cluster.lease().is_in_doubt();
         match self.ask_about(id, open, fences).await {
             Ok(Verdict::Pending) | Err(NoAnswer::OlderVersion) if !has_older_epoch => Some(()),
             Ok(verdict) if self.is_still_open(open) => self.end_open(open, verdict.commits()?).await.ok(),

@@ -278,8 +278,9 @@ impl TransactionCoordinator {
         let partition = self.partition_for(id);
         self.decide(|producer_id| {
             let id = Arc::clone(id);
-            self.runtime
-                .decide(partition, move |shard, effects| shard.begin(&id, expected, timeout_ms, producer_id, effects))
+            self.runtime.decide_as_leader(partition, is_refusal, move |shard, effects| {
+                shard.begin(&id, expected, timeout_ms, producer_id, effects)
+            })
         })
         .await
     }
@@ -298,21 +299,30 @@ impl TransactionCoordinator {
         let (partition, partitions) = (self.partition_for(id), Arc::new(partitions));
         self.decide(|_| {
             let (id, partitions) = (Arc::clone(id), Arc::clone(&partitions));
-            self.runtime
-                .decide(partition, move |shard, effects| shard.add(&id, producer, &partitions, version, effects))
+            self.runtime.decide_as_leader(partition, is_refusal, move |shard, effects| {
+                shard.add(&id, producer, &partitions, version, effects)
+            })
         })
         .await
     }
 
-    /// The producer's transaction, if it has one open.
+    /// The producer's transaction, if it has one open. The caller refuses those of `partitions` that it lacks.
     ///
     /// # Errors
     /// As [`Self::add`].
-    pub async fn verify(&self, id: &Arc<str>, producer: Producer) -> Result<Arc<Transaction>, ResponseError> {
+    pub async fn verify(
+        &self,
+        id: &Arc<str>,
+        producer: Producer,
+        partitions: &Partitions,
+    ) -> Result<Arc<Transaction>, ResponseError> {
         let partition = self.partition_for(id);
         self.decide(|_| {
-            let id = Arc::clone(id);
-            self.runtime.decide(partition, move |shard, _| shard.verify(&id, producer))
+            let (id, partitions) = (Arc::clone(id), partitions.clone());
+            let needs_proof = move |answer: &Result<Arc<Transaction>, Delay>| {
+                is_refusal(answer) || answer.as_ref().is_ok_and(|open| !open.has_all(&partitions))
+            };
+            self.runtime.decide_as_leader(partition, needs_proof, move |shard, _| shard.verify(&id, producer))
         })
         .await
     }
@@ -325,7 +335,12 @@ impl TransactionCoordinator {
         let partition = self.partition_for(id);
         self.decide(|producer_id| {
             let id = Arc::clone(id);
-            self.runtime.decide(partition, move |shard, effects| shard.end(&id, &end, producer_id, effects))
+            // A success without a record takes the request for a repetition. But older clients keep their epoch, so it
+            // may be about a later transaction that only another coordinator knows.
+            let needs_proof = |answer: &Result<Producer, Delay>| answer.is_ok() || is_refusal(answer);
+            self.runtime.decide_as_leader(partition, needs_proof, move |shard, effects| {
+                shard.end(&id, &end, producer_id, effects)
+            })
         })
         .await
     }
@@ -364,6 +379,19 @@ impl TransactionCoordinator {
         all.sort_by(|one, other| one.0.cmp(&other.0));
         Ok(all)
     }
+}
+
+/// Whether the producer gives up its transaction, or ends, after this answer.
+fn is_refusal<R>(answer: &Result<R, Delay>) -> bool {
+    use ResponseError::{
+        InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState, ProducerFenced, TransactionAbortable,
+    };
+    matches!(
+        answer,
+        Err(Delay::Error(
+            InvalidProducerIdMapping | ProducerFenced | InvalidProducerEpoch | InvalidTxnState | TransactionAbortable
+        ))
+    )
 }
 
 #[cfg(test)]

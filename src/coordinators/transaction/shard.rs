@@ -26,6 +26,7 @@ use super::sessions::Sessions;
 use super::state::{Begun, EPOCH_PER_TRANSACTION, End, Ended, Partitions, Phase, Producer, Refusal, Transaction};
 use super::survey::Survey;
 use crate::cluster::MetadataImage;
+use crate::coordinator::leadership::NoOp;
 use crate::coordinator::log::AppendError;
 use crate::coordinator::records::{CoordinatorRecord, Replayed};
 use crate::coordinator::runtime::{Effects, Shard};
@@ -556,6 +557,12 @@ impl TransactionShard {
             effects.follow_up(Changed { id, before: Some(known.transaction), ends: false });
         }
         effects.set_timer(Due::Expired, self.around.expiry_interval);
+    }
+}
+
+impl NoOp for TransactionShard {
+    fn no_op() -> CoordinatorRecord {
+        records::removed("")
     }
 }
 

@@ -233,6 +233,10 @@ impl Transaction {
         self.partitions.get(topic).is_some_and(|partitions| partitions.contains(&partition))
     }
 
+    pub fn has_all(&self, partitions: &Partitions) -> bool {
+        partitions.iter().all(|(topic, some)| some.iter().all(|partition| self.has(topic, *partition)))
+    }
+
     /// Adds partitions, which begins a transaction if none is open. `None`: it has them already.
     ///
     /// # Errors

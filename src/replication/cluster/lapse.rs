@@ -1,6 +1,6 @@
 //! A broker whose lease was over may have lost its partitions. The answer to its next heartbeat does not say so: it only
 //! lets the broker in again. So the broker follows the metadata up to that answer before it renews its lease.
-//! It does the same before it deletes records by a topic's settings.
+//! It does the same to end a doubt about its lease, and before it deletes records by a topic's settings.
 
 use std::time::Duration;
 use tokio::time::{Instant, timeout};

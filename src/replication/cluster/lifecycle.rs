@@ -44,7 +44,7 @@ const DUPLICATE_PAUSE: Duration = Duration::from_millis(500);
 /// Pause between the heartbeats of a broker that waits to be let in.
 const EAGER: Duration = Duration::from_millis(20);
 
-/// Pause between the heartbeats of a broker whose lease is over.
+/// Pause between the heartbeats of a broker whose lease is over or in doubt.
 const AFTER_LAPSE: Duration = Duration::from_millis(100);
 
 /// How long clients may wait for the new leaders after the end of a process. The quorum needs 150 to 250 ms.
@@ -401,10 +401,11 @@ impl Cluster {
             let mut was_removed = false;
             loop {
                 let told = publisher.acknowledged();
-                let pause = if lease.is_over() { AFTER_LAPSE } else { heartbeat_interval };
+                let pause = if lease.is_in_doubt() { AFTER_LAPSE } else { heartbeat_interval };
                 tokio::select! {
                     () = sleep(pause) => {}
                     () = publisher.wait_leaver(told) => {}
+                    () = lease.doubted() => {}
                 }
                 let Some(cluster) = cluster.upgrade().filter(|cluster| !cluster.leaves.load(Ordering::Relaxed)) else {
                     return;
@@ -623,8 +624,11 @@ impl Cluster {
         let (sent_at, leader, offset) = (Instant::now(), self.leader(), heartbeat.offset);
         match self.ask_leader(BrokerRequest::Heartbeat(heartbeat)).await? {
             BrokerAnswer::Heard { is_fenced } => {
-                if !self.lease.is_over() || (!leaves && self.has_newest_metadata(leader, offset).await) {
+                if !self.lease.is_over() {
                     self.lease.renew(sent_at);
+                }
+                if self.lease.is_in_doubt() && !leaves && self.has_newest_metadata(leader, offset).await {
+                    self.lease.confirm(sent_at);
                 }
                 Ok(is_fenced)
             }

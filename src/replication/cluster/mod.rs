@@ -329,7 +329,8 @@ impl Cluster {
         let voters = Arc::new(voters);
         let clocks = Arc::new(Clocks { network: network.clone(), voters: voters.clone(), ahead_ms: Mutex::default() });
         tasks.spawn(clocks.clone().run());
-        let pulser = Arc::new(Pulser { network, voters, publisher: publisher.clone() });
+        let lease = Arc::new(Lease::new(Duration::from_millis(timing.session_ms)));
+        let pulser = Arc::new(Pulser { network, voters, publisher: publisher.clone(), lease: lease.clone() });
         tasks.spawn(pulser.clone().run());
         let tasks = Mutex::new(tasks);
         let cluster = Arc::new(Self {
@@ -344,7 +345,7 @@ impl Cluster {
             clocks,
             configured_address,
             leaves: AtomicBool::new(false),
-            lease: Arc::new(Lease::new(Duration::from_millis(timing.session_ms))),
+            lease,
             log_writes,
             is_stale: AtomicBool::new(false),
             producer_ids,

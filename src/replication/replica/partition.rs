@@ -703,6 +703,11 @@ impl Partition {
             memory,
             row: (leadership.replicas > 1).then(|| rows::row(rows::HIGH_WATERMARK, Some(self.high_watermark()))),
         });
+        let refuses_client = origin == AppendOrigin::Client && matches!(appended, Err(LogError::Producer(_)));
+        if refuses_client && leadership.replicas > 1 && self.lease.is_in_doubt() {
+            // Another broker may lead, and have the producer's earlier batches.
+            return Err(self.not_leader());
+        }
         let appended = appended.inspect_err(|error| self.leave_if_refused(error, leadership.replicas))?;
         let wait = match acks {
             // An acks=0 write has no answer. But its request counts until the records are written.

@@ -246,7 +246,8 @@ impl Sent {
         if self.version >= EPOCH_PER_TRANSACTION {
             return coordinator.add(&self.id, self.producer, self.partitions(), self.version).await.ok();
         }
-        coordinator.verify(&self.id, self.producer).await.ok()?.has(TOPIC, self.partition).then_some(())
+        let partitions = self.partitions();
+        coordinator.verify(&self.id, self.producer, &partitions).await.ok()?.has_all(&partitions).then_some(())
     }
 
     /// What the leader does with it. `delay` comes between the coordinator's answer and the append.

@@ -10,6 +10,7 @@ use super::raft::message::{Introduction, Request, Response};
 use super::raft::network::Network;
 use crate::cluster::metadata::publish::Publisher;
 use crate::types::BrokerId;
+use crate::types::lease::Lease;
 use crate::types::task::JoinSet;
 
 /// How often this node checks whether the voters have changed.
@@ -32,6 +33,7 @@ pub struct Pulser {
     pub network: Network,
     pub voters: Arc<Voters>,
     pub publisher: Arc<Publisher>,
+    pub lease: Arc<Lease>,
 }
 
 impl Pulser {
@@ -73,7 +75,10 @@ impl Pulser {
                 () = self.show_life(voter, &address) => Ok(()),
             };
             match held {
-                Ok(()) => pause = FIRST_PAUSE,
+                Ok(()) => {
+                    self.lease.doubt();
+                    pause = FIRST_PAUSE;
+                }
                 Err(error) => {
                     tracing::debug!(%error, "no pulse");
                     pause = (pause * 2).min(LONGEST_PAUSE);
@@ -86,11 +91,18 @@ impl Pulser {
     /// Runs for ever.
     async fn show_life(&self, voter: BrokerId, address: &str) {
         self.introduce(voter, address).await;
+        let mut has_answered = true;
         loop {
             sleep(SIGN_INTERVAL).await;
-            if let Err(error) = self.network.ask(voter, address, None, Request::Clock).await {
+            let answer = self.network.ask(voter, address, None, Request::Clock).await;
+            if let Err(error) = &answer {
                 tracing::debug!(%error, "a voter does not answer");
+                // The pulse may have ended only on the voter's side.
+                if has_answered {
+                    self.lease.doubt();
+                }
             }
+            has_answered = answer.is_ok();
         }
     }
 

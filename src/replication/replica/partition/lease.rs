@@ -24,6 +24,16 @@ impl Partition {
         Ok(if may_have_successor { self.progress.committed.wait_for(last_offset + 1) } else { OffsetWait::Passed })
     }
 
+    /// Call it before you tell a client that it is ahead of this log. It would reset its position, or give up.
+    ///
+    /// # Errors
+    /// Another broker may lead by now, and have the client's offsets.
+    pub fn check_no_successor(&self) -> Result<(), ReplicaError> {
+        let leadership = self.leadership.read();
+        let leads = self.check(&leadership, -1).is_ok();
+        if leads && leadership.replicas > 1 && self.lease.is_in_doubt() { Err(self.not_leader()) } else { Ok(()) }
+    }
+
     /// Ends writes that wait for followers in vain. Another broker may lead, and the producers should ask for it.
     pub fn end_hopeless_writes(&self, silence: Duration) {
         if self.commits_nothing(silence) {

@@ -79,6 +79,9 @@ async fn delete_one(
     }
     let high_watermark = partition.high_watermark();
     let offset = if offset == HIGH_WATERMARK { high_watermark } else { offset };
+    if offset > high_watermark {
+        partition.check_no_successor().map_err(|error| error.error())?;
+    }
     if offset < 0 || offset > high_watermark {
         return Err(ResponseError::OffsetOutOfRange);
     }

@@ -198,6 +198,10 @@ async fn list_one(
         false => found.await,
     };
     let found = found.map_err(|error| error.error())?;
+    if found == NOT_FOUND && wanted.timestamp >= 0 && request.replica_id.0 == CONSUMER {
+        // The client would go on at the end.
+        partition.check_no_successor().map_err(|error| error.error())?;
+    }
     // The offset could be lower than one that the client already knows (KIP-207).
     let may_be_wrong = wanted.timestamp == LATEST || found == NOT_FOUND;
     if may_be_wrong && is_end_old {

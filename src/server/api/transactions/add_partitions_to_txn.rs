@@ -88,11 +88,12 @@ async fn answer(
     one: &AddPartitionsToTxnTransaction,
 ) -> AddPartitionsToTxnResult {
     let producer = producer(one.producer_id, one.producer_epoch);
-    let missing = missing(&broker.cluster.image(), &wanted(&one.topics));
+    let wanted = wanted(&one.topics);
+    let missing = missing(&broker.cluster.image(), &wanted);
     let topic_results = if one.verify_only && !missing.is_empty() {
         each(&one.topics, |topic, partition| Some(refused(&missing, topic, partition)))
     } else if one.verify_only {
-        let verified = broker.transactions.verify(&copied(&one.transactional_id), producer).await;
+        let verified = broker.transactions.verify(&copied(&one.transactional_id), producer, &wanted).await;
         each(&one.topics, |topic, partition| match &verified {
             Ok(transaction) if transaction.has(topic, partition) => None,
             Ok(_) => Some(ResponseError::TransactionAbortable),

@@ -99,9 +99,8 @@ impl Broker {
         if adds {
             return self.transactions.add(id, producer, partitions, EPOCH_PER_TRANSACTION).await;
         }
-        let known = self.transactions.verify(id, producer).await?;
-        let has_all = partitions.iter().all(|(topic, some)| some.iter().all(|partition| known.has(topic, *partition)));
-        if has_all { Ok(()) } else { Err(ResponseError::TransactionAbortable) }
+        let known = self.transactions.verify(id, producer, &partitions).await?;
+        if known.has_all(&partitions) { Ok(()) } else { Err(ResponseError::TransactionAbortable) }
     }
 
     async fn confirm_elsewhere(

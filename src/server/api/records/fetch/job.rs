@@ -483,6 +483,10 @@ fn begin_one(
     // Also before the read, because this replica may have copied the records and lead when the read ends.
     if read.diverging.is_some() || wanted.fetch_offset > partition.log().end_offset() {
         params.check_may_deny_offset(partition)?;
+        // A follower names this leader's epoch, and must be able to truncate while the quorum is down.
+        if params.follower.is_none() {
+            partition.check_no_successor()?;
+        }
     }
     if read.diverging.is_some() {
         return Ok(Begun { read, reading: None });
