@@ -370,14 +370,19 @@ impl Markers {
         }
     }
 
-    /// Chooses a coordinator epoch that these partitions accept. Only for the coordinator that has made sure that it is the only one.
-    pub(super) async fn rise(&self, ending: &Ending, missing: &Partitions) {
-        let own = ending.coordinator_epoch.load(Ordering::Acquire);
+    /// The highest [`Self::known_epoch`] of all leaders.
+    pub(super) async fn highest_known_epoch(&self, ending: &Ending, missing: &Partitions) -> Option<i32> {
         let known =
             self.by_leader(missing, &mut Partitions::new()).into_iter().map(|(leader, partitions)| async move {
                 self.known_epoch(leader, &partitions, ending.transaction.producer.id).await
             });
-        let known = futures_util::future::join_all(known).await.into_iter().flatten().max();
+        futures_util::future::join_all(known).await.into_iter().flatten().max()
+    }
+
+    /// Chooses a coordinator epoch above the one that these partitions know. Only for a coordinator that has made sure
+    /// since that it is the only one.
+    pub(super) async fn rise(ending: &Ending, missing: &Partitions, known: Option<i32>) {
+        let own = ending.coordinator_epoch.load(Ordering::Acquire);
         if let Some(known) = known.filter(|known| *known > own) {
             // The sum grows with the leader epoch. So a marker that an earlier coordinator has sent in this way, and that comes late, is fenced.
             let epoch = known.saturating_add(own).saturating_add(1);

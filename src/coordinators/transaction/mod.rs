@@ -221,6 +221,8 @@ impl TransactionCoordinator {
                 Written::TakenOver => return false,
                 Written::Fenced => {}
             }
+            // Before the confirmation: after it, a successor may have written markers, and this one would outrank it.
+            let known_epoch = self.markers.highest_known_epoch(ending, &missing).await;
             // Usually another coordinator has taken over. If not, somebody has written a marker with a wrong epoch, and the transaction would never end.
             if decide_in_the_end(&self.runtime, ending, |shard, id, number, effects| shard.confirm(id, number, effects))
                 .await
@@ -228,7 +230,7 @@ impl TransactionCoordinator {
             {
                 return false;
             }
-            self.markers.rise(ending, &missing).await;
+            Markers::rise(ending, &missing, known_epoch).await;
         }
     }
 

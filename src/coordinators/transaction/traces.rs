@@ -223,7 +223,11 @@ impl Markers {
         }
 
         let topic_id = topic_id.ok_or(MarkerError::NoPartition)?;
-        let seen = seen.filter(|seen| seen.topic_id == topic_id);
+        if seen.is_some_and(|seen| seen.topic_id != topic_id) {
+            // A late marker must not end a transaction in a new topic with this name. If only one side is behind in the
+            // metadata, the coordinator tries again.
+            return Err(MarkerError::NoPartition);
+        }
         let partition = self.replicas.hosted(topic_id, index)?;
         let leader_epoch = partition.check_leader(-1)?.leader_epoch;
         let begin = check_marker(&partition, &end.marker, seen).map_err(ReplicaError::from)?;
