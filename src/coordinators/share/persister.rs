@@ -166,6 +166,10 @@ impl Persister {
                 return results;
             }
             sleep(pause).await;
+            if Instant::now() > deadline {
+                // The process has stood still, and the group may have another state by now.
+                return results;
+            }
             pause *= 2;
         }
     }
