@@ -44,6 +44,13 @@ pub fn change(
             return Err(ApiError::new(InvalidRequest, format!("{} is in the request twice", change.id)));
         }
         let (topic, partition) = check(image, asker, change)?;
+        if let Err(error) = check_eligible(image, change) {
+            // The leader goes on without that replica. So a delayed copy of this request must fail too, also when the
+            // replica has become eligible again.
+            let state = PartitionState { partition_epoch: partition.partition_epoch + 1, ..partition.clone() };
+            records.push(Record::PartitionChanged { topic_id: topic.id, partition: change.id.partition, state });
+            return Err(error);
+        }
         let elr_below = image.elr_below(topic);
         let mut next = PartitionChange::new(partition);
         next.isr = change.isr.iter().map(|(id, _)| *id).collect();
@@ -145,9 +152,16 @@ fn check<'a>(
     if partition.recovering && !recovered && isr.len() > 1 {
         return refuse(InvalidRequest, "nobody is in sync with a leader that is still recovering".to_owned());
     }
-    match isr.iter().find_map(|(member, epoch)| Some((member, ineligible(image, *member, *epoch)?))) {
-        Some((member, why)) => refuse(IneligibleReplica, format!("broker {member} cannot be in sync: {why}")),
-        None => Ok((topic, partition)),
+    Ok((topic, partition))
+}
+
+/// Kafka's last check.
+fn check_eligible(image: &MetadataImage, change: &IsrChange) -> Result<(), ApiError> {
+    match change.isr.iter().find_map(|(member, epoch)| Some((member, ineligible(image, *member, *epoch)?))) {
+        Some((member, why)) => {
+            Err(ApiError::new(IneligibleReplica, format!("broker {member} cannot be in sync: {why}")))
+        }
+        None => Ok(()),
     }
 }
 

@@ -96,13 +96,28 @@ fn changes_are_refused_with_kafkas_codes() {
         (wish(&[1, 2, 3]), IneligibleReplica),
         (stale, IneligibleReplica),
     ] {
-        assert_eq!(decide(&mut image, wish.clone()), Err(error), "{wish:?}");
+        assert_eq!(decide(&mut image.clone(), wish.clone()), Err(error), "{wish:?}");
     }
     let other = change(&image, 2, 20, &[wish(&[1, 2])]).reply.unwrap().pop().unwrap();
     assert_eq!(other.unwrap_err().error, InvalidRequest, "only the leader may ask");
     assert_eq!(change(&image, 1, 9, &[wish(&[1])]).reply.unwrap_err().error, StaleBrokerEpoch);
     let twice = change(&image, 1, 10, &[wish(&[1]), wish(&[1, 2])]);
     assert_eq!((twice.records.len(), twice.reply.unwrap()[1].is_err()), (1, true));
+}
+
+#[test]
+fn a_delayed_copy_of_a_refused_expansion_is_refused_too() {
+    let mut image = world(partition(&[1, 2], &[1]));
+    let fenced = brokers::fence(&image, 2, 20).records;
+    apply(&mut image, &fenced, &mut Delta::default()).unwrap();
+    assert_eq!(decide(&mut image, wish(&[1, 2])), Err(IneligibleReplica));
+
+    let unfenced = brokers::unfence(&image, 2, 20).records;
+    apply(&mut image, &unfenced, &mut Delta::default()).unwrap();
+    assert_eq!(decide(&mut image, wish(&[1, 2])), Err(InvalidUpdateVersion));
+
+    let partition_epoch = image.partition(&FIRST).unwrap().partition_epoch;
+    assert_eq!(decide(&mut image, IsrChange { partition_epoch, ..wish(&[1, 2]) }), Ok(()));
 }
 
 #[test]
