@@ -1,13 +1,13 @@
 use kafka_protocol::error::ResponseError::{self, *};
 use std::ops::Range;
 
-use super::archives::{ArchiveChange, ArchiveRequest, change, forget_purged_ends};
+use super::archives::{ArchiveChange, ArchiveRequest, change, fence_clearing, forget_purged_ends};
 use super::isr_tests::{FIRST, TOPIC, partition, world};
 use crate::bucket::segment::{Link, Segment};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::archive::Chain;
 use crate::cluster::metadata::purged_ends;
-use crate::cluster::metadata::record::{PartitionState, RarePartitionState, Record};
+use crate::cluster::metadata::record::{ConfigResource, PartitionState, RarePartitionState, Record};
 use crate::cluster::{Delta, MetadataImage};
 
 /// One segment with a byte for each offset.
@@ -91,5 +91,31 @@ fn an_archive_stays_while_a_new_replica_may_have_skipped_it() {
         let image = &mut world(PartitionState { rare: Some(Box::new(adding)), ..partition(&[1, 2], isr) });
         decide(image, commit(0, 0, 0..10)).unwrap();
         assert_eq!(decide(image, ArchiveRequest { change: ArchiveChange::Clear, ..trim(0) }), expected);
+    }
+}
+
+#[test]
+fn a_late_request_does_not_clear_the_archive_of_a_topic_that_stays_in_the_bucket() {
+    let own = ConfigResource::topic(world(partition(&[1], &[1])).topic_name(&TOPIC).unwrap().clone());
+    let (kept, cleared) = (Err(NotLeaderOrFollower), Ok((0..0, 0)));
+    for (resource, key, value, expected) in [
+        (own.clone(), "cleanup.policy", Some("delete"), &kept),
+        (own.clone(), "cleanup.policy", None, &kept),
+        (own.clone(), "remote.storage.enable", Some("true"), &kept),
+        (own.clone(), "remote.log.delete.on.disable", None, &kept),
+        (ConfigResource::all_brokers(), "log.cleanup.policy", Some("delete"), &kept),
+        (own.clone(), "cleanup.policy", Some("compact, delete"), &cleared),
+        (ConfigResource::all_brokers(), "log.cleanup.policy", Some("old"), &cleared),
+        (own, "retention.ms", Some("1"), &cleared),
+        (ConfigResource::topic("other"), "cleanup.policy", Some("delete"), &cleared),
+    ] {
+        let image = &mut world(partition(&[1], &[1]));
+        decide(image, commit(0, 0, 0..10)).unwrap();
+        let before = Record::ConfigChanged { resource: resource.clone(), key: key.into(), value: Some("old".into()) };
+        apply(image, &[before], &mut Delta::default()).unwrap();
+        let changed = Record::ConfigChanged { resource, key: key.into(), value: value.map(Into::into) };
+        let fences = fence_clearing(image, &[changed]);
+        apply(image, &fences, &mut Delta::default()).unwrap();
+        assert_eq!(&decide(image, ArchiveRequest { change: ArchiveChange::Clear, ..trim(0) }), expected, "{key}");
     }
 }

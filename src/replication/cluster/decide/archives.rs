@@ -86,6 +86,42 @@ pub(super) fn forget_purged_ends(image: &MetadataImage, topic_id: Uuid) -> impl 
     (0..count).filter_map(move |partition| purged_ends::set(image, TopicIdPartition { topic_id, partition }, 0))
 }
 
+/// What must be committed together with these changes of configurations. If a topic stays in the bucket after all, its
+/// replicas evict again. A new leader epoch refuses a [`ArchiveChange::Clear`] that is still on its way.
+pub(super) fn fence_clearing(image: &MetadataImage, records: &[Record]) -> Vec<Record> {
+    let staying: Vec<&ConfigResource> = records.iter().filter_map(|record| may_stay_in_bucket(image, record)).collect();
+    if staying.is_empty() {
+        return Vec::new();
+    }
+
+    let is_concerned = |id: &TopicIdPartition| {
+        let name = image.topic_name(&id.topic_id);
+        staying.iter().any(|resource| resource.kind == ResourceKind::Broker || name == Some(&resource.name))
+    };
+    let fence = |id: &TopicIdPartition| {
+        let mut state = image.partition(id).filter(|state| state.has_leader())?.clone();
+        state.leader_epoch += 1;
+        state.partition_epoch += 1;
+        Some(Record::PartitionChanged { topic_id: id.topic_id, partition: id.partition, state })
+    };
+    let archived = image.archives().filter(|(id, archive)| archive.chain.is_some() && is_concerned(id));
+    archived.filter_map(|(id, _)| fence(id)).collect()
+}
+
+/// The topic or broker, if this record may take back a reason to leave the bucket.
+fn may_stay_in_bucket<'a>(image: &MetadataImage, record: &'a Record) -> Option<&'a ConfigResource> {
+    let Record::ConfigChanged { resource, key, value } = record else { return None };
+    let is_changed = image.configs(resource).and_then(|configs| configs.get(key)) != value.as_ref();
+    let value = value.as_deref().unwrap_or_default().trim();
+    let takes_back = match (resource.kind, &**key) {
+        (ResourceKind::Topic, "cleanup.policy") | (ResourceKind::Broker, "log.cleanup.policy") => !has_compact(value),
+        (ResourceKind::Topic, "remote.storage.enable") => !value.eq_ignore_ascii_case("false"),
+        (ResourceKind::Topic, "remote.log.delete.on.disable") => !value.eq_ignore_ascii_case("true"),
+        _ => false,
+    };
+    (is_changed && takes_back).then_some(resource)
+}
+
 fn check_leader(
     image: &MetadataImage,
     broker_id: BrokerId,
@@ -178,7 +214,11 @@ pub(crate) fn is_deleted_on_disable(image: &MetadataImage, id: &TopicIdPartition
 }
 
 fn compacts(configs: &Configs) -> bool {
-    configs.get("cleanup.policy").is_some_and(|policy| policy.split(',').any(|one| one.trim() == "compact"))
+    configs.get("cleanup.policy").is_some_and(|policy| has_compact(policy))
+}
+
+fn has_compact(policy: &str) -> bool {
+    policy.split(',').any(|one| one.trim() == "compact")
 }
 
 fn asks_for_tiering(configs: &Configs) -> bool {

@@ -154,6 +154,7 @@ fn collect<C>(
     let noted: Vec<Record> = records.iter().filter_map(|record| once_compacted::follow(image, record)).collect();
     records.extend(noted);
     records.extend(super::raised_minimums::follow(image, &records));
+    records.extend(super::archives::fence_clearing(image, &records));
     if image.keeps_elr() {
         let cleared: Vec<Record> = records.iter().filter_map(|record| clears_eligible(image, record)).collect();
         records.extend(cleared);
