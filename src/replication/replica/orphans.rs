@@ -8,7 +8,7 @@ use super::manager::ReplicaManager;
 use super::replicator::Replicator;
 use crate::cluster::MetadataImage;
 use crate::cluster::decide::log_ends::ReplicaEnd;
-use crate::cluster::decide::tails::Tail;
+use crate::cluster::decide::tails::{Tail, was_left_behind};
 use crate::log::LogError;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
@@ -99,17 +99,15 @@ fn last(partition: &super::Partition) -> Result<Option<(LeaderEpoch, i64)>, LogE
 fn tail(partition: &super::Partition, image: &MetadataImage) -> Result<Tail, LogError> {
     let log = partition.log();
     let last_epoch = last(partition)?.map_or(-1, |(epoch, _)| epoch);
-    let has_gone_on = image.has_resumed_after(&partition.id(), last_epoch);
-    // A later leader that has gone on without this log may have committed other records at any offset, even those of an
-    // older epoch.
-    let committed = if has_gone_on && partition.has_missed_rewind() { 0 } else { partition.high_watermark() };
+    let matched_epoch = partition.read_matched_epoch();
+    let is_left_behind = was_left_behind(image, &partition.id(), last_epoch, matched_epoch);
+    let committed = if is_left_behind { 0 } else { partition.high_watermark() };
 
     let mut tail = Tail {
         begins_committed: committed > log.start_offset(),
         start_offset: log.start_offset(),
         epochs: Vec::new(),
-        matched_epoch: partition.read_matched_epoch(),
-        assumes_no_later_loss: !has_gone_on,
+        matched_epoch,
     };
 
     let mut offset = (committed - 1).max(log.start_offset());

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
 use super::raised_minimums;
-use super::tails::Tail;
+use super::tails::{Tail, was_left_behind};
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::PartitionState;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
@@ -155,8 +155,11 @@ impl LogEnds {
         let end = told.ends.get(id).filter(|end| is_current && end.leader_epoch == state.leader_epoch)?;
 
         // After a restore, another broker may have reported a loss since. This one tells again when it has heard of it.
-        let is_outdated = told.tails.get(id).is_some_and(|tail| tail.assumes_no_later_loss)
-            && image.has_resumed_after(id, end.last.map_or(-1, |(epoch, _)| epoch));
+        let last_epoch = end.last.map_or(-1, |(epoch, _)| epoch);
+        let is_outdated = told
+            .tails
+            .get(id)
+            .is_some_and(|tail| tail.begins_committed && was_left_behind(image, id, last_epoch, tail.matched_epoch));
         (!is_outdated).then_some(*end)
     }
 

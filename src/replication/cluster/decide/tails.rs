@@ -10,7 +10,19 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::LeaderEpoch;
+use crate::cluster::metadata::image::MetadataImage;
+use crate::types::{LeaderEpoch, TopicIdPartition};
+
+/// Whether a later leader has gone on without a log that ends in `last_epoch`. It may have committed other records at
+/// any offset, even those of an older epoch. So the log's high watermark proves nothing.
+pub fn was_left_behind(
+    image: &MetadataImage,
+    id: &TopicIdPartition,
+    last_epoch: LeaderEpoch,
+    matched_epoch: LeaderEpoch,
+) -> bool {
+    image.has_resumed_after(id, last_epoch) && image.rewound_in(id) > Some(matched_epoch.max(0))
+}
 
 /// The leader epochs of a log with their end offsets, from the last record that it knows as committed on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,8 +34,6 @@ pub struct Tail {
     pub epochs: Vec<(LeaderEpoch, i64)>,
     /// The leader of this epoch had all records of the log. It shows which lost tails the replica has followed.
     pub matched_epoch: LeaderEpoch,
-    /// Whether its broker knew of no leader that has gone on after a later loss. Otherwise it takes less for committed.
-    pub assumes_no_later_loss: bool,
 }
 
 impl Tail {

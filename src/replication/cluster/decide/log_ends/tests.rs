@@ -401,12 +401,18 @@ fn people_get_the_replica_that_has_most() {
 fn a_tail_that_was_told_before_a_later_loss_was_reported_must_be_told_again() {
     let image = last_leader_is_back(&[1, 2, 3], 7);
     let mut ends = with_tails(&image, [&[(2, 80)], &[(2, 80)], &[(2, 80)]]);
-    ends.0.get_mut(&1).unwrap().tails.get_mut(&FIRST).unwrap().assumes_no_later_loss = true;
+    // Broker 2 knows of both changes, and broker 3 has followed the rewind.
+    ends.0.get_mut(&2).unwrap().tails.get_mut(&FIRST).unwrap().begins_committed = false;
+    ends.0.get_mut(&3).unwrap().tails.get_mut(&FIRST).unwrap().matched_epoch = 5;
     let counts =
         |image: &MetadataImage, broker| ends.of(image, &FIRST, image.partition(&FIRST).unwrap(), broker).is_some();
     assert!(counts(&image, 1));
 
     let loss = LostTail { leader_epoch: 4, resumed_at: Some(60), is_at_log_start: false };
     let image = after(&image, &note_lost_tails(&image, vec![(FIRST, loss)]).records);
-    assert_eq!((counts(&image, 1), counts(&image, 2)), (false, true));
+    assert!(counts(&image, 1), "it would tell the same");
+
+    // The broker that has reported the loss registers.
+    let image = after(&image, &[Record::LogsRewound { partitions: vec![FIRST] }]);
+    assert_eq!([1, 2, 3].map(|broker| counts(&image, broker)), [false, true, true]);
 }
