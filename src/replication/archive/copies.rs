@@ -5,7 +5,7 @@ use std::ops::Range;
 use tracing::error;
 
 use super::builder::BLOCK_BYTES;
-use super::marker_search::{MarkerSearch, Unstable};
+use super::marker_search::{MarkerSearch, UnstableRange};
 use super::peers::{Offered, Peers, Reply};
 use super::{ArchiveError, Archiver};
 use crate::bucket::inventory::unless_lost;
@@ -26,7 +26,7 @@ pub(super) struct Copies<'a> {
     /// The partition's leader epochs, as far as they are known. They tell committed batches from those of a deposed leader.
     pub epochs: Epochs,
     /// Objects with records of this partition. They may be damaged.
-    pub objects: Vec<Segment>,
+    objects: Vec<Segment>,
     /// Below this offset, only replicas count that are compacted up to it.
     purged_end: i64,
     /// The last one. Each chunk of a replica's unstable records needs the same.
@@ -94,6 +94,16 @@ impl<'a> Copies<'a> {
             purged_end: 0,
             search: None,
         }
+    }
+
+    pub fn objects(&self) -> &[Segment] {
+        &self.objects
+    }
+
+    pub fn set_objects(&mut self, objects: Vec<Segment>) {
+        // These may have the markers that it has missed.
+        self.search.take_if(|search| search.has_skipped && objects != self.objects);
+        self.objects = objects;
     }
 
     /// Call it before you store what you read. A replica from a backup may have values whose tombstones are gone from
@@ -178,7 +188,7 @@ impl<'a> Copies<'a> {
 
         let high_watermark = self.partition.committed_end();
         let last_stable_offset = log.last_stable_offset(high_watermark)?;
-        let unstable = Unstable { local_start: log.start_offset(), last_stable_offset, high_watermark };
+        let unstable = UnstableRange { local_start: log.start_offset(), last_stable_offset, high_watermark };
         let outcomes = self.outcomes(unstable, end_offset).await?;
         let mut found = self.select_on_disk(from_offset..end_offset, outcomes.stable_end).await?;
         if let Found::Records(chunk) = &mut found {
@@ -215,7 +225,8 @@ impl<'a> Copies<'a> {
         };
 
         let Offered { log_start_offset: local_start, last_stable_offset, high_watermark, .. } = offered;
-        let outcomes = self.outcomes(Unstable { local_start, last_stable_offset, high_watermark }, offsets.end).await?;
+        let outcomes =
+            self.outcomes(UnstableRange { local_start, last_stable_offset, high_watermark }, offsets.end).await?;
         Ok(match select(&offered.batches, offsets, Trust::of_peer(&offered, outcomes.stable_end), &self.epochs) {
             Found::Records(chunk) => match self.peers.aborted(peer, offered, chunk.end_offset).await {
                 Some(own) => Found::Records(Chunk { aborted: outcomes.added_to(own, chunk.end_offset), ..chunk }),
@@ -225,8 +236,8 @@ impl<'a> Copies<'a> {
         })
     }
 
-    async fn outcomes(&mut self, unstable: Unstable, wanted_end: i64) -> Result<Outcomes, ArchiveError> {
-        let Unstable { last_stable_offset, high_watermark, .. } = unstable;
+    async fn outcomes(&mut self, unstable: UnstableRange, wanted_end: i64) -> Result<Outcomes, ArchiveError> {
+        let UnstableRange { last_stable_offset, high_watermark, .. } = unstable;
         if last_stable_offset < high_watermark.min(wanted_end)
             && let Some(mut aborted) = self.aborted_across(high_watermark).await?
             // A leader that began within a transaction, and did not learn of it, has not listed it as aborted.
@@ -244,7 +255,7 @@ impl<'a> Copies<'a> {
     /// whose markers have no copy. `None` if only a replica that does not answer may have one.
     async fn aborted_by_markers(
         &mut self,
-        unstable: Unstable,
+        unstable: UnstableRange,
     ) -> Result<Option<Vec<AbortedTransaction>>, ArchiveError> {
         let known = self.search.take().filter(|search| search.unstable == unstable);
         let mut search = known.unwrap_or_else(|| MarkerSearch::new(unstable));
@@ -288,13 +299,15 @@ impl<'a> Copies<'a> {
             Source::Disk if offset < local_start => Some(Found::NothingBelow(local_start)),
             Source::Disk if offset >= committed_end => Some(NOTHING),
             Source::Disk => Some(self.select_on_disk(offset..committed_end, committed_end).await?),
-            Source::Peer(peer) => self.peers.read_if_reached(peer, offset).await.map(|reply| match reply {
+            Source::Peer(peer) => self.peers.read_if_reached(peer, offset).await.and_then(|reply| match reply {
                 Reply::Has(offered) if offset < offered.high_watermark => {
                     let trust = Trust::of_peer(&offered, offered.high_watermark);
-                    select(&offered.batches, offset..offered.high_watermark, trust, &self.epochs)
+                    Some(select(&offered.batches, offset..offered.high_watermark, trust, &self.epochs))
                 }
-                Reply::StartsAt(start) => Found::NothingBelow(start),
-                _ => NOTHING,
+                // It has just started, and has yet to hear that its last records are committed.
+                Reply::Has(_) if offset < committed_end => None,
+                Reply::StartsAt(start) => Some(Found::NothingBelow(start)),
+                _ => Some(NOTHING),
             }),
             Source::Object(segment) => Some(self.read_object(&segment, offset..segment.end_offset).await?),
         })

@@ -8,7 +8,7 @@ use crate::protocol::record_batch::{BatchView, Batches};
 
 /// The part of a replica's log in which transactions are open.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Unstable {
+pub(super) struct UnstableRange {
     pub local_start: i64,
     pub last_stable_offset: i64,
     pub high_watermark: i64,
@@ -17,10 +17,12 @@ pub(super) struct Unstable {
 /// Takes committed batches in the order of their offsets, from a replica's first unstable record on.
 pub(super) struct MarkerSearch {
     /// Only transactions that begin below its high watermark count.
-    pub unstable: Unstable,
+    pub unstable: UnstableRange,
     pub next_offset: i64,
     /// Those whose markers the replica lacks.
     pub aborted: Vec<AbortedTransaction>,
+    /// Whether it has passed offsets without a copy.
+    pub has_skipped: bool,
     /// By producer id.
     open: BTreeMap<i64, Open>,
 }
@@ -31,9 +33,9 @@ struct Open {
 }
 
 impl MarkerSearch {
-    pub fn new(unstable: Unstable) -> Self {
+    pub fn new(unstable: UnstableRange) -> Self {
         let next_offset = unstable.last_stable_offset.max(unstable.local_start);
-        Self { unstable, next_offset, aborted: Vec::new(), open: BTreeMap::new() }
+        Self { unstable, next_offset, aborted: Vec::new(), has_skipped: false, open: BTreeMap::new() }
     }
 
     pub fn wants_more(&self) -> bool {
@@ -55,6 +57,7 @@ impl MarkerSearch {
     /// Goes on after offsets that have no copy. Markers may have been there, and then later ones end other transactions.
     pub fn skip_to(&mut self, offset: i64) {
         self.open.clear();
+        self.has_skipped = true;
         self.next_offset = offset;
     }
 
@@ -110,7 +113,7 @@ mod tests {
         let marker = |producer_id, committed| {
             EndMarker { producer_id, producer_epoch: 1, coordinator_epoch: 0, committed }.encode(0).unwrap()
         };
-        let mut search = MarkerSearch::new(Unstable { local_start: 0, last_stable_offset: 0, high_watermark });
+        let mut search = MarkerSearch::new(UnstableRange { local_start: 0, last_stable_offset: 0, high_watermark });
         while search.wants_more() {
             let offset = search.next_offset;
             let mut batch = match steps[offset as usize] {

@@ -66,6 +66,12 @@ impl From<PartitionData> for Reply {
     }
 }
 
+fn is_about_log(data: &PartitionData) -> bool {
+    use ResponseError::{CorruptMessage, OffsetMovedToTieredStorage, OffsetOutOfRange};
+    let error = ResponseError::try_from_code(data.error_code);
+    matches!(error, None | Some(CorruptMessage | OffsetMovedToTieredStorage | OffsetOutOfRange))
+}
+
 impl<'a> Peers<'a> {
     pub fn new(archiver: &'a Archiver, id: TopicIdPartition) -> Self {
         let image = archiver.cluster.image();
@@ -81,10 +87,10 @@ impl<'a> Peers<'a> {
         self.read_if_reached(peer, offset).await.unwrap_or(Reply::Silent)
     }
 
-    /// `None` if no answer comes at all.
+    /// `None` if no answer comes, or only an error that says nothing about its log, as during its start.
     pub async fn read_if_reached(&mut self, peer: BrokerId, offset: i64) -> Option<Reply> {
         let wanted = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(PATCH_BYTES as i32);
-        self.connections.fetch(peer, wanted).await.map(Reply::from)
+        self.connections.fetch(peer, wanted).await.filter(is_about_log).map(Reply::from)
     }
 
     /// Whether a log that ends at this offset, in this leader epoch, is a beginning of the peer's.

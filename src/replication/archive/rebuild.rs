@@ -145,15 +145,15 @@ impl Rebuild<'_> {
             return Ok(());
         }
 
-        self.copies.objects = orphans.iter().filter(|one| may_stand_in(one, &lost)).copied().collect();
+        self.copies.set_objects(orphans.iter().filter(|one| may_stand_in(one, &lost)).copied().collect());
         if self.copies.first_copy(self.next_offset(entries)..lost.end_offset).await? == lost.end_offset {
             // It keeps its name, so that people know what to put back.
-            entries.push(Entry { segment: lost, is_lost: true });
+            entries.push(Entry::lost(lost));
             return Ok(());
         }
 
         // Some of its blocks may be intact.
-        self.copies.objects.push(lost);
+        self.copies.set_objects([self.copies.objects(), &[lost]].concat());
         while self.next_offset(entries) < lost.end_offset {
             self.upload_next(entries, lost.end_offset).await?;
         }
@@ -170,9 +170,9 @@ impl Rebuild<'_> {
         while self.next_offset(entries) < end_offset {
             let offset = self.next_offset(entries);
             let holding = orphans.iter().filter(|orphan| orphan.offsets().contains(&offset));
-            self.copies.objects = holding.copied().collect();
+            self.copies.set_objects(holding.copied().collect());
 
-            let mut fitting = self.copies.objects.clone();
+            let mut fitting = self.copies.objects().to_vec();
             if self.archive.tiered().is_none() {
                 // Older uploads may be of a whole log, with values that compaction has deleted since.
                 fitting.truncate(1);

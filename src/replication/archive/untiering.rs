@@ -137,7 +137,7 @@ async fn backfill(archiver: &Archiver, partition: &Partition, start_offset: i64)
     if let Some((bucket, chain)) = archiver.replicas.bucket().zip(chain) {
         // Without the bucket, the other replicas may be enough.
         let inventory = bucket.inventory(log.id(), Some(chain.newest), start_offset).await.unwrap_or_default();
-        copies.objects = [&inventory.intact[..], &inventory.lost].concat();
+        copies.set_objects([&inventory.intact[..], &inventory.lost].concat());
 
         // Otherwise each try would download everything before a hole.
         for lost in inventory.uncovered(start_offset..log.start_offset()) {

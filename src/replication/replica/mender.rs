@@ -350,7 +350,8 @@ impl<'a> Attempt<'a> {
 
         // Other replicas may have compacted the marker away, and a real batch may take the offset of a repair's stand-in.
         let may_remove_marker = patch.is_mending() && (self.is_compacted || is_repaired);
-        // A repair writes no stand-in for evicted records. And only a compacted log remembers the above after a restart.
+        // A repair writes no stand-in if the transaction's records are evicted. And in a log that is not compacted, a
+        // patch may have replaced the stand-in before a restart, which nothing has noted.
         let may_lack_stand_in = self.partition.log().has_evicted() || !self.is_compacted;
         may_remove_marker || (is_repaired && stays_incomplete && may_lack_stand_in)
     }
