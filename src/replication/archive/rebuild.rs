@@ -41,11 +41,17 @@ pub(super) struct Rebuild<'a> {
 struct Entry {
     segment: Segment,
     is_lost: bool,
+    /// Another object had the same records. So a garbage collector may be about to delete this name.
+    was_duplicate: bool,
 }
 
 impl Entry {
     fn intact(segment: Segment) -> Self {
-        Self { segment, is_lost: false }
+        Self { segment, is_lost: false, was_duplicate: false }
+    }
+
+    fn lost(segment: Segment) -> Self {
+        Self { is_lost: true, ..Self::intact(segment) }
     }
 }
 
@@ -55,7 +61,7 @@ impl Rebuild<'_> {
         let orphans = self.find_orphans(inventory).await?;
         self.copies.leave_out_outdated_replicas()?;
 
-        let lost = inventory.lost.iter().map(|segment| Entry { segment: *segment, is_lost: true });
+        let lost = inventory.lost.iter().map(|segment| Entry::lost(*segment));
         let mut named: Vec<Entry> = inventory.intact.iter().copied().map(Entry::intact).chain(lost).collect();
         named.sort_by_key(|entry| entry.segment.base_offset);
         if self.replaces_whole_chain() {
@@ -141,7 +147,7 @@ impl Rebuild<'_> {
     ) -> Result<(), ArchiveError> {
         let equal: Vec<Segment> = orphans.iter().filter(|orphan| has_same_contents(orphan, &lost)).copied().collect();
         if let Some(orphan) = self.first_intact(equal).await? {
-            entries.push(Entry::intact(orphan));
+            entries.push(Entry { was_duplicate: true, ..Entry::intact(orphan) });
             return Ok(());
         }
 
@@ -179,7 +185,7 @@ impl Rebuild<'_> {
             }
             fitting.retain(|one| one.end_offset <= end_offset && (one.base_offset == offset || entries.is_empty()));
             if let Some(orphan) = self.first_intact(fitting).await? {
-                entries.push(Entry::intact(orphan));
+                entries.push(Entry { was_duplicate: self.copies.objects().len() > 1, ..Entry::intact(orphan) });
                 continue;
             }
 
@@ -256,7 +262,7 @@ impl Rebuild<'_> {
             max_timestamp_ms: known_ms.unwrap_or_else(|| self.archiver.clock.wall_ms()),
             ..Segment::default()
         };
-        Entry { segment, is_lost: true }
+        Entry::lost(segment)
     }
 
     /// Turns each row of lost segments among the linked ones into one hole. Readers must not follow their footers,
@@ -284,7 +290,8 @@ impl Rebuild<'_> {
             if segment.is_hole() {
                 segment.random = orphans.reservation(&segment.offsets()).unwrap_or(NOT_RESERVED);
             }
-            if !entry.is_lost && segments.len() + LINKED_SEGMENTS >= entries.len() {
+            let is_linked = segments.len() + LINKED_SEGMENTS >= entries.len();
+            if !entry.is_lost && (is_linked || entry.was_duplicate) {
                 segment = self.relink(segment, &segments).await?;
             }
             segments.push(segment);
