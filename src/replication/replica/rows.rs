@@ -98,8 +98,9 @@ pub struct CopyRank {
     created_at: Option<i64>,
     /// After a crash at the end of a move, the old copy goes on if the directory of the new one is away.
     latest_epoch: Option<LeaderEpoch>,
-    standing: Standing,
+    /// It can also go on within one epoch.
     end_offset: i64,
+    standing: Standing,
 }
 
 impl CopyRank {
@@ -114,5 +115,5 @@ pub fn rank_of_copy(store: &dyn LogStore, row: &PartitionRow, standing: Standing
     let created_at = read(store, row.local_id)?.number(CREATED_AT);
     let epochs = Epochs::from_rows(&store.state(row.local_id, StateKind::LeaderEpoch)?);
     let latest_epoch = epochs.and_then(|epochs| epochs.latest()).map(|latest| latest.epoch);
-    Ok(CopyRank { created_at, latest_epoch, standing, end_offset: row.log_end_offset })
+    Ok(CopyRank { created_at, latest_epoch, end_offset: row.log_end_offset, standing })
 }
