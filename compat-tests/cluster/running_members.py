@@ -15,9 +15,10 @@ from collections.abc import Callable, Iterator
 import aiokafka
 import confluent_kafka
 from disks import store
-from losses import log_dirs, write
+from losses import create, log_dirs, write
 from lost_tails import SETTINGS, committed, lose_writes, prepare
 from nodes import Cluster, eventually, tool
+from restored_producers import with_controller_apart
 from share import TOPIC
 
 # A session that ends would hide the fault.
@@ -59,8 +60,8 @@ CLIENTS: dict[str, Callable[[str, str], None]] = {
 class Members:
     """One for each client, each in a group of its own."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self.node = cluster.nodes[1]
+    def __init__(self, cluster: Cluster, node_id: int = 1) -> None:
+        self.node = cluster.nodes[node_id]
         self.outputs = {client: cluster.folder / f"{client}.out" for client in CLIENTS}
         self.processes: list[subprocess.Popen[bytes]] = []
         for client, path in self.outputs.items():
@@ -119,6 +120,29 @@ def test_running_members_skip_nothing_after_a_power_failure_of_a_single_node() -
             members.wait_for_commits(5)
             with members.read_through_loss():
                 lose_writes(cluster, members.node, b"lost-0")
+
+
+def test_running_members_skip_nothing_if_the_first_start_of_a_restored_broker_fails() -> None:
+    """With a controller apart, the only broker leads only a moment after its registration."""
+    with with_controller_apart(QUICK, brokers=1) as cluster:
+        node = cluster.nodes[2]
+        for topic in ("__consumer_offsets", TOPIC):
+            create(node, topic, "2")
+        write(node, TOPIC, "kept", 5)
+        with contextlib.closing(Members(cluster, node.node_id)) as members:
+            members.wait_for_commits(5)
+            store(node, "backup", str(cluster.folder / "backup"))
+
+            with members.read_through_loss():
+                assert node.stop() == 0
+                shutil.rmtree(log_dirs(node)[0])
+                shutil.move(cluster.folder / "backup", log_dirs(node)[0])
+                # A broker that is no controller judges this setting right after its registration.
+                node.settings["ottla.bucket.url"] = f"file://{node.write_properties()}/bucket"
+                assert node.start().process.wait(60) != 0
+                assert node.log.count("broker registered") == 2, node.log
+                del node.settings["ottla.bucket.url"]
+                cluster.restart(node)
 
 
 def test_running_members_skip_nothing_after_the_restore_of_a_single_node() -> None:

@@ -16,6 +16,7 @@ use tracing::warn;
 use super::GroupCoordinator;
 use super::requests::{FetchRequest, TopicResults};
 use super::shard::lost_tails::{Losses, Outdated};
+use crate::cluster::decide::losses::is_given_up;
 use crate::cluster::decide::rewinds::Rewind;
 use crate::cluster::{MetadataImage, NO_LEADER};
 use crate::peers::brokers::Brokers;
@@ -194,14 +195,28 @@ impl GroupCoordinator {
     /// Waits until [`Self::fence_at_load`] has its effect in the log. Returns false if that takes too long.
     pub async fn wait_until_fenced(&self) -> bool {
         let all_stored = async {
-            for partition in self.runtime.partitions() {
-                while self.environment.rewinds.lock().contains_key(&partition) {
+            // Not only the partitions that this broker leads now: the controller may still compare the logs.
+            let partitions: Vec<i32> = self.environment.rewinds.lock().keys().copied().collect();
+            for partition in partitions {
+                while self.environment.rewinds.lock().contains_key(&partition) && !self.is_gone(partition) {
                     tokio::time::sleep(LOAD_POLL_INTERVAL).await;
                 }
             }
         };
         // A shard that loads later still fences its members.
         tokio::time::timeout(LOAD_TIMEOUT, all_stored).await.is_ok()
+    }
+
+    /// Whether the partition is deleted, or another broker leads it. The cluster may have grown after the backup.
+    /// Or its log directory is missing: if that comes back from the backup, that start fences again.
+    fn is_gone(&self, partition: i32) -> bool {
+        self.leaders.as_ref().is_some_and(|PartitionLeaders { brokers, .. }| {
+            let image = brokers.cluster.image();
+            let state = image.topic(GROUP_METADATA_TOPIC).and_then(|topic| topic.partition(partition));
+            state.is_none_or(|state| {
+                (state.has_leader() && state.leader != brokers.own_id) || is_given_up(state, brokers.own_id)
+            })
+        })
     }
 
     /// Runs for ever.

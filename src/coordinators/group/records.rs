@@ -30,6 +30,8 @@ const TAG_EXPIRY: u32 = 20_001;
 const TAG_NEEDS_FENCING: u32 = 20_002;
 const GROUP_VALUE_LATEST: i16 = 4;
 const GROUP_VALUE_WRITTEN: i16 = 3;
+/// Ottla's own, after the value of a group whose members were just fenced. Kafka and 0.2.0 do not read that far.
+const FENCED_SUFFIX: &[u8] = b"ottla:fenced";
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Key<'a> {
@@ -119,6 +121,15 @@ pub fn offset_tombstone(group: &str, topic: &str, partition: i32) -> Coordinator
 
 pub fn group_record(group: &str, value: &StoredGroup) -> CoordinatorRecord {
     CoordinatorRecord { key: group_key(group), value: Some(group_value(value)) }
+}
+
+/// As [`group_record`], for a group whose members were just fenced (`shard/fencing.rs`).
+pub fn fenced_group_record(group: &str, value: &StoredGroup) -> CoordinatorRecord {
+    CoordinatorRecord { key: group_key(group), value: Some([&group_value(value), FENCED_SUFFIX].concat().into()) }
+}
+
+pub fn is_of_fenced_group(value: &[u8]) -> bool {
+    value.ends_with(FENCED_SUFFIX)
 }
 
 pub fn group_tombstone(group: &str) -> CoordinatorRecord {

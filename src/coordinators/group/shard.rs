@@ -31,7 +31,7 @@ use super::ended_transactions::EndedTransactions;
 use super::environment::Environment;
 use super::kinds::{Group, GroupKind};
 use super::offsets::{OffsetKey, OffsetUndo, Offsets, Topics};
-use super::records::{KEY_HIGHEST_KNOWN, Key, group_record, group_tombstone};
+use super::records::{KEY_HIGHEST_KNOWN, Key, fenced_group_record, group_record, group_tombstone};
 use super::records::{parse_group, parse_key, parse_offset};
 use super::requests::ListedGroup;
 use super::share::records as share_records;
@@ -113,6 +113,8 @@ pub struct GroupShard {
     offsets: Offsets,
     /// The groups whose members were fenced lately.
     fenced_groups: HashSet<Arc<str>>,
+    /// While loading: those that were fenced when their last record was written, with its time.
+    loaded_fences: HashMap<Arc<str>, i64>,
     /// The groups whose fence after a rewind is not in the log yet.
     pending_fences: HashSet<Arc<str>>,
     ends: EndedTransactions,
@@ -146,6 +148,7 @@ impl GroupShard {
             groups: HashMap::default(),
             offsets: Offsets::default(),
             fenced_groups: HashSet::default(),
+            loaded_fences: HashMap::default(),
             pending_fences: HashSet::default(),
             hashes: TopicHashes::default(),
             next_token: 0,
@@ -215,7 +218,8 @@ impl GroupShard {
                 }
                 Action::CancelTimer(timer) => effects.cancel_timer(ShardTimer::Group(group_id.clone(), timer)),
                 Action::Store { group, then } => {
-                    effects.append(group_record(group_id, &group));
+                    let record = if self.fenced_groups.contains(group_id) { fenced_group_record } else { group_record };
+                    effects.append(record(group_id, &group));
                     effects.follow_up(Followup::Group { group_id: group_id.clone(), then });
                 }
             }
@@ -316,10 +320,12 @@ impl GroupShard {
             (Key::Group { group }, Some(value)) => {
                 let group: Arc<str> = group.into();
                 let loaded = ClassicGroup::from_stored(group.clone(), parse_group(value)?);
+                self.replay_fence(&group, value, timestamp_ms);
                 self.groups.insert(group, Group::classic(loaded));
             }
             (Key::Group { group }, None) => {
                 self.groups.remove(group);
+                self.loaded_fences.remove(group);
             }
             (Key::Other(kind), value) => match consumer_records::parse(key, value)? {
                 Some((group_id, loaded)) => self.replay_change::<ConsumerGroup>(group_id, loaded, timestamp_ms),
@@ -409,6 +415,7 @@ impl Shard for GroupShard {
             skipped = self.skipped,
             "groups loaded"
         );
+        self.resume_fences(effects);
         self.forget_missing_topics(effects);
         let mut group_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         group_ids.sort();

@@ -15,6 +15,7 @@ use crate::cluster::decide::rewinds::Rewind;
 use crate::group::classic::ClassicGroup;
 use crate::group::kinds::Group;
 use crate::group::offsets::OffsetKey;
+use crate::group::records::is_of_fenced_group;
 use crate::group::requests::CommitRequest;
 use crate::group::streams::StreamsGroup;
 use crate::types::LeaderEpoch;
@@ -26,6 +27,9 @@ const ALWAYS_CHECKED_VERSION: i16 = 9;
 
 /// The default of `max.poll.interval.ms`.
 const FENCED_FOR: Duration = Duration::from_secs(300);
+
+/// No member can have joined again while the broker was down. So a load counts [`FENCED_FOR`] anew, up to this age.
+const LOADED_FENCE_AGE_MS: i64 = 24 * 60 * 60 * 1000;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -50,6 +54,25 @@ impl GroupShard {
         request.generation < 0
             && request.version < CHECKED_EPOCH_VERSION
             && self.fenced_groups.contains(&request.group_id)
+    }
+
+    /// Takes the value of a classic group's record.
+    pub(super) fn replay_fence(&mut self, group_id: &Arc<str>, value: &[u8], timestamp_ms: i64) {
+        if is_of_fenced_group(value) {
+            self.loaded_fences.insert(Arc::clone(group_id), timestamp_ms);
+        } else {
+            self.loaded_fences.remove(group_id);
+        }
+    }
+
+    /// A member that the last coordinator has fenced may send its old position to this one.
+    pub(super) fn resume_fences(&mut self, effects: &mut GroupEffects) {
+        for (group_id, written_ms) in std::mem::take(&mut self.loaded_fences) {
+            if effects.now_ms.saturating_sub(written_ms) < LOADED_FENCE_AGE_MS {
+                self.fenced_groups.insert(Arc::clone(&group_id));
+                effects.set_timer(ShardTimer::Fenced(group_id), FENCED_FOR);
+            }
+        }
     }
 
     fn has_reader(&self, key: &OffsetKey) -> bool {
