@@ -1,7 +1,9 @@
 """Brokers that come back with less than they had: after a power failure, with a new disk, without one of their disks, or with an earlier copy."""
 
+import base64
 import contextlib
 import json
+import re
 import shutil
 import subprocess
 import time
@@ -9,7 +11,7 @@ import time
 from confluent_kafka import Producer, TopicPartition
 from doubt import commit
 from load import consumer, read_all
-from nodes import OTTLA, Cluster, Node, eventually, tool, until
+from nodes import CLUSTER_ID, OTTLA, Cluster, Node, eventually, run, tool, until
 from replication import bootstrap, in_sync, until_in_sync
 
 RECORDS = 500

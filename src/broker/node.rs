@@ -292,7 +292,8 @@ impl Node {
         let (directories, unusable) = directories(&config)?;
         directories.iter().for_each(|directory| crate::store::spare::prepare_checks(directory));
         backups::check_restore(&config, &directories)?;
-        let identity = Identity::settle(&config, &directories, adopted)?;
+        let left_out: Vec<PathBuf> = unusable.iter().map(|(path, _)| path.clone()).collect();
+        let identity = Identity::settle(&config, &directories, &left_out, adopted)?;
         directories.iter().for_each(|directory| crate::store::spare::prepare_start(directory));
         if let Some(presence) = &presence {
             presence.settled(&identity.cluster_id)?;

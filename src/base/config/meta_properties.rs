@@ -214,10 +214,17 @@ pub fn siblings(directory: &Path) -> Vec<(String, PathBuf)> {
     text.lines().filter_map(|line| line.split_once(' ')).map(|(id, path)| (id.to_owned(), path.into())).collect()
 }
 
-/// Notes in each directory which ones there are.
-fn note_siblings(directories: &[PathBuf], ids: &[Uuid]) {
-    let lines: String =
-        directories.iter().zip(ids).map(|(path, id)| format!("{} {}\n", uuid_text(*id), path.display())).collect();
+/// Notes in each directory which ones there are. Those that are `left_out` keep their lines, or the next start would
+/// take their empty mount points for new disks.
+fn note_siblings(directories: &[PathBuf], ids: &[Uuid], left_out: &[PathBuf]) {
+    let mut all: Vec<(String, PathBuf)> = ids.iter().map(|id| uuid_text(*id)).zip(directories.to_vec()).collect();
+    let known: Vec<(String, PathBuf)> = directories.iter().flat_map(|directory| siblings(directory)).collect();
+    for missing in left_out {
+        let is_same = |path: &Path| kafka_folder::configured(path) == kafka_folder::configured(missing);
+        all.extend(known.iter().find(|(_, path)| is_same(path)).cloned());
+    }
+
+    let lines: String = all.iter().map(|(id, path)| format!("{id} {}\n", path.display())).collect();
     for directory in directories {
         let path = directory.join(SIBLINGS);
         if fs::read_to_string(&path).is_ok_and(|text| text == lines) {
@@ -344,6 +351,16 @@ pub fn read(directory: &Path) -> Result<Option<MetaProperties>, MetaError> {
 /// Finds the cluster that the directories belong to: the one that they name, the configured one, or a new one. Writes
 /// `meta.properties` to new directories, and adds an id if a directory has none.
 pub fn settle(directories: &[PathBuf], node_id: BrokerId, configured: Option<&str>) -> Result<Settled, MetaError> {
+    settle_without(directories, &[], node_id, configured)
+}
+
+/// As [`settle`], for a node whose other directories, `left_out`, are not mounted or cannot be read.
+pub fn settle_without(
+    directories: &[PathBuf],
+    left_out: &[PathBuf],
+    node_id: BrokerId,
+    configured: Option<&str>,
+) -> Result<Settled, MetaError> {
     let mut known: Option<(PathBuf, String)> = None;
     let mut ids = Vec::new();
     for directory in directories {
@@ -377,7 +394,7 @@ pub fn settle(directories: &[PathBuf], node_id: BrokerId, configured: Option<&st
         directory_ids.push(id);
     }
     if directories.len() > 1 {
-        note_siblings(directories, &directory_ids);
+        note_siblings(directories, &directory_ids, left_out);
     }
     Ok(Settled { cluster_id, directory_ids })
 }

@@ -64,7 +64,12 @@ impl Identity {
     ///
     /// # Errors
     /// When the directories belong to another node or cluster, or when a cluster of several nodes has no common cluster id.
-    pub fn settle(config: &BrokerConfig, directories: &[PathBuf], adopted: Arc<Adopted>) -> Result<Self, NodeError> {
+    pub fn settle(
+        config: &BrokerConfig,
+        directories: &[PathBuf],
+        left_out: &[PathBuf],
+        adopted: Arc<Adopted>,
+    ) -> Result<Self, NodeError> {
         let metadata_dir = config.metadata_log_dir();
         // The only controller in the configuration may be another node.
         let has_no_peer = is_alone(config) && (others(config).is_empty() || !has_joined(config)?);
@@ -79,7 +84,7 @@ impl Identity {
         if !is_alone(config) && config.cluster_id().is_none() && !is_any_marked(directories)? {
             return Err(NodeError::NoClusterId);
         }
-        let meta = meta_properties::settle(directories, config.node_id, config.cluster_id())?;
+        let meta = meta_properties::settle_without(directories, left_out, config.node_id, config.cluster_id())?;
         let quorum_directory = config.metadata_log_dir();
         let directory_id = directories.iter().zip(&meta.directory_ids).find(|(path, _)| **path == quorum_directory);
         let mut directory_id = directory_id.map_or(Uuid::nil(), |(_, id)| *id);
