@@ -239,6 +239,56 @@ def test_a_directory_that_is_not_mounted_keeps_its_partitions() -> None:
             assert read(node, topic, "last") == 5
 
 
+def test_one_of_three_directories_stays_offline_while_it_is_not_mounted() -> None:
+    cluster = Cluster(voters=1, log_dirs=2)
+    node = cluster.nodes[1]
+    third = node.folder / "third"
+    node.settings["log.dirs"] += f",{third}"
+    with cluster:
+        assert node.stop() == 0
+        third.rename(third.with_name("unmounted"))
+        for start in range(3):
+            cluster.restart(node)
+            create(node, f"topic{start}", "1,1,1")
+            assert node.stop() == 0
+            assert not (third / "meta.properties").exists(), "new records would vanish under the volume"
+
+        # The way out, if it has a new disk.
+        run(OTTLA, "storage", "format", "--ignore-formatted", "-t", CLUSTER_ID, "-c", str(node.write_properties()))
+        cluster.restart(node)
+        assert node.log.count("Is its volume mounted?") == 3, node.log
+
+
+def test_a_start_that_ends_before_it_has_named_the_missing_partitions_does_not_forget_them() -> None:
+    cluster = Cluster(voters=1, outside=1, log_dirs=2, has_network=True)
+    quorum, node = cluster.nodes.values()
+    first, second = log_dirs(node)
+    node.settings["cordoned.log.dirs"] = first
+    with cluster:
+        create(quorum, "records", "2")
+        write(quorum, "records", "before")
+        topic_id = re.findall(r"TopicId: (\S+)", tool("topics", "--describe", "--topic", "records", node=quorum))[0]
+        assert node.stop() == 0
+
+        # Of all that the broker sends to the controller, only the report of the loss names the topic.
+        report = ("-m", "string", "--algo", "bm", "--hex-string", f"|{base64.urlsafe_b64decode(topic_id + '==').hex()}|")
+        run(*quorum.within, "iptables", "--wait", "-A", "INPUT", *report, "-j", "DROP")
+        both = dict(node.settings)
+        node.settings |= {"log.dirs": first, "cordoned.log.dirs": None}
+        node.start()
+        eventually("it has registered", lambda: "a log directory is not there" in node.log)
+        node.kill()
+        cluster.network.heal()
+
+        cluster.restart(node)
+        assert "Leader: none" in tool("topics", "--describe", "--topic", "records", node=quorum)
+        assert node.stop() == 0
+        node.settings = both
+        cluster.restart(node)
+        assert read(quorum, "records", "before") == RECORDS
+        eventually("the mark is gone", lambda: not any((directory / "history" / "lost-directory").exists() for directory in (first, second)))
+
+
 def test_a_broker_that_is_put_back_from_a_backup_does_not_lead_with_it() -> None:
     with Cluster(voters=1, outside=2) as cluster:
         quorum, other, restored = cluster.nodes.values()

@@ -162,10 +162,14 @@ pub enum Mark {
     /// A single node has not stored yet that it fences the members of groups, after a power failure or a restore.
     FencesAfterPowerFailure,
     FencesAfterRestore,
+    /// A start has missed another log directory, and the quorum does not know yet which replicas were in it.
+    LostDirectory,
+    /// The quorum's log was put back from a copy, and its store has not noted that yet.
+    MetadataPutBack,
 }
 
 impl Mark {
-    pub const BACKED_UP: [Self; 1] = [Self::UsedWithoutNodes];
+    pub const BACKED_UP: [Self; 2] = [Self::UsedWithoutNodes, Self::LostDirectory];
 
     fn name(self) -> &'static str {
         match self {
@@ -178,6 +182,8 @@ impl Mark {
             Self::LostWrites => "lost-writes",
             Self::FencesAfterPowerFailure => "fences-after-power-failure",
             Self::FencesAfterRestore => "fences-after-restore",
+            Self::LostDirectory => "lost-directory",
+            Self::MetadataPutBack => "metadata-put-back",
         }
     }
 

@@ -17,11 +17,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-use super::generation;
+use super::{generation, overrules};
 use crate::cluster::decide::losses::{ANY_REGISTRATION, FoundDirectory};
 use crate::cluster::decide::rewinds::UNKNOWN_REGISTRATION;
 use crate::config::BrokerConfig;
-use crate::config::directory_history;
+use crate::config::directory_history::{self, Mark};
 use crate::config::meta_properties::{
     self, LAST_REGISTRATION, LAST_RUN, LOST_END, MetaError, REPAIRED, STOPPED, boot_id,
 };
@@ -76,7 +76,7 @@ pub(super) fn was_killed(directory: &Path) -> bool {
 }
 
 /// Whether the machine has restarted while the broker ran.
-pub(super) fn has_lost_power(directory: &Path) -> bool {
+pub fn has_lost_power(directory: &Path) -> bool {
     let Ok(last) = fs::read_to_string(directory.join(LAST_RUN)) else { return false };
     last.trim() != STOPPED && boot_id().is_some_and(|now| last.trim() != now)
 }
@@ -88,7 +88,17 @@ pub(super) fn is_kill_unproven(directory: &Path) -> bool {
 
 /// Whether the metadata may be from a snapshot. Call it before their store is opened.
 pub(super) fn may_be_snapshot(metadata_dir: &Path, store: &Path) -> bool {
-    !continuity::is_proven(metadata_dir) || was_log_put_back(store).unwrap_or(true)
+    let was_put_back = was_log_put_back(store);
+    if matches!(was_put_back, Ok(true)) {
+        // The store replaces its log when it opens, and this start may end right after that.
+        overrules::put(Mark::MetadataPutBack, metadata_dir, true);
+    }
+    !continuity::is_proven(metadata_dir) || was_put_back.unwrap_or(true) || Mark::MetadataPutBack.is_in(metadata_dir)
+}
+
+/// The quorum's store has noted what [`may_be_snapshot`] has said.
+pub(super) fn snapshot_noted(metadata_dir: &Path) {
+    overrules::put(Mark::MetadataPutBack, metadata_dir, false);
 }
 
 /// `rsync -a` skips the files of [`continuity`] if its copy is from the same run. But it gives RocksDB's log an old mtime.
@@ -128,6 +138,18 @@ pub fn was_repaired(directory: &Path) -> bool {
     directory.join(REPAIRED).exists()
 }
 
+/// The registration makes the quorum forget a missing directory, and the broker names the missing replicas only after
+/// that. If it ends in between, the next start must not begin them anew as if they had never had records.
+pub fn note_missing_directory(directories: &[PathBuf]) {
+    for directory in directories {
+        overrules::put(Mark::LostDirectory, directory, true);
+        if !Mark::LostDirectory.is_in(directory) {
+            // This works on a full disk, too. Without its note of the last run, a directory only counts as less certain.
+            let _ = fs::rename(directory.join(LAST_RUN), Mark::LostDirectory.path_in(directory));
+        }
+    }
+}
+
 /// Notes in all `directories` that the broker is about to register, and returns what it still has in those for records. `needs_proof`: whether it is trusted
 /// after a kill only with [`continuity`].
 ///
@@ -150,7 +172,7 @@ pub fn begin_all(
                 tracing::info!(directory = %directory.display(), "nothing proves that this directory has not gone back to a snapshot, so the unclean shutdown counts as a power failure");
                 Vec::new()
             }
-            false if directory.join(LOST_END).exists() => Vec::new(),
+            false if directory.join(LOST_END).exists() || Mark::LostDirectory.is_in(directory) => Vec::new(),
             false => whole_since(directory),
         };
         begin(directory, incarnation, &whole_since);
@@ -185,6 +207,7 @@ pub fn registered(directory: &Path, incarnation: Uuid, has_gaps: bool) {
         replace(directory, LAST_RUN, |file| writeln!(file, "{id}"), true);
     }
     remove_mark(directory, LOST_END);
+    overrules::put(Mark::LostDirectory, directory, false);
     if !has_gaps {
         remove_mark(directory, REPAIRED);
     }

@@ -16,9 +16,9 @@ use super::{NodeError, backups, generation, last_run, quorum_note, rewinds};
 use crate::adopt::back::HAS_KAFKAS_FILES;
 use crate::adopt::{Adopted, Folder, meeting};
 use crate::api::Broker;
-use crate::cluster::decide::features;
 use crate::cluster::decide::placement::CORDONED;
 use crate::cluster::decide::rewinds::Rewind;
+use crate::cluster::decide::{features, losses};
 use crate::cluster::metadata::record::{BrokerState, Endpoint};
 use crate::cluster::quorum::raft::network::{NoTransport, QuorumTransport};
 use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
@@ -28,6 +28,7 @@ use crate::cluster::{
     ReplicaStatus,
 };
 use crate::config::cluster_note::ClusterNote;
+use crate::config::directory_history::Mark;
 use crate::config::first_features;
 use crate::config::listener::{HostPort, Listener};
 use crate::config::meta_properties::{self, MetaError, Metadata};
@@ -290,7 +291,9 @@ pub(super) async fn open_cluster(
         elections: elections(config),
         metrics,
     };
-    Ok(Cluster::open(options).await?)
+    let cluster = Cluster::open(options).await?;
+    last_run::snapshot_noted(&metadata_dir);
+    Ok(cluster)
 }
 
 /// Pause between two looks at whether this controller has its vote.
@@ -414,9 +417,17 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     let heartbeats = Duration::from_millis(time_ms(config.broker_heartbeat_interval_ms));
     let was_repaired = directories.iter().any(|directory| last_run::was_repaired(directory));
     let (replicas, incarnation) = (Arc::clone(&broker.replicas), broker.cluster.incarnation_id());
-    let take_stock =
-        move |image: &MetadataImage, lacks_directory| replicas.losses(image, lacks_directory, was_repaired);
+    let has_missed_directory = directories.iter().any(|directory| Mark::LostDirectory.is_in(directory));
+    if losses::compare(&broker.cluster.image(), broker.id, incarnation, &found).directory {
+        last_run::note_missing_directory(&directories);
+    }
+    let take_stock = move |image: &MetadataImage, lacks_directory: bool| {
+        replicas.losses(image, lacks_directory || has_missed_directory, was_repaired)
+    };
     let epoch_before = broker.cluster.image().broker(broker.id).map_or(-1, |before| before.epoch);
+    if epoch_before >= 0 && broker.cluster.image().was_restored_after(epoch_before) {
+        rewinds::note_restored_metadata(&directories);
+    }
     let registered = broker.cluster.register_broker(state, found, rewind, take_stock, heartbeats).await;
     registered.map_err(|error| match error {
         ClusterError::Refused { message, .. } => NodeError::Registration(message),

@@ -73,6 +73,12 @@ pub(super) fn follow_restored_controllers(config: &BrokerConfig) {
     }
 }
 
+/// After the registration, the metadata do not show any more that they are older than this broker's logs. If the start
+/// ends before [`report_forgotten_epochs`], the next one must still know.
+pub(super) fn note_restored_metadata(directories: &[PathBuf]) {
+    directories.iter().for_each(|path| overrules::put(Mark::Restored, path, true));
+}
+
 /// A restore raises all leader epochs by the clock, which may be wrong. Call it before clients are served.
 pub(super) async fn report_forgotten_epochs(broker: &Broker) -> Result<(), ClusterError> {
     let forgotten = |partition: Arc<Partition>| {

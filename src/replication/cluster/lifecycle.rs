@@ -372,7 +372,7 @@ impl Cluster {
     }
 
     /// Registers this node as a broker and returns when it may lead: it has followed the metadata up to its registration, and others see it. From then on its
-    /// session is kept. `broker`'s epoch and states are not looked at. `directories` says what its log directories still have. If they are not as they were,
+    /// session is kept. `broker`'s epoch and states are not looked at. `directories` says what its log directories still have.
     /// `take_stock` compares the replicas with the metadata. It learns whether a directory is missing.
     ///
     /// # Errors
@@ -387,11 +387,10 @@ impl Cluster {
     ) -> Result<(), ClusterError> {
         let (mut epoch, lacks) = self.register_after_last(broker.clone(), directories, rewind).await?;
         self.has_kept_records.store(!lacks.records && rewind.is_none(), Ordering::Release);
-        if lacks.is_any() {
-            let losses = take_stock(&self.image(), lacks.directory);
-            if !losses.is_empty() {
-                self.report(epoch, losses).await?;
-            }
+        // Also if nothing has changed: the last start may have ended before it reported a directory that is back.
+        let losses = take_stock(&self.image(), lacks.directory);
+        if !losses.is_empty() {
+            self.report(epoch, losses).await?;
         }
         while self.beat(epoch, false).await? {
             sleep(EAGER).await;
