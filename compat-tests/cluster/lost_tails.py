@@ -198,6 +198,38 @@ def test_a_group_skips_nothing_after_the_repair_of_a_single_node() -> None:
         assert committed(node, "ahead") <= end_offset
 
 
+def test_a_group_skips_nothing_after_a_backup_of_directories_from_different_times() -> None:
+    cluster = Cluster(voters=1, settings=SETTINGS, log_dirs=2)
+    node = cluster.nodes[1]
+    first, second = log_dirs(node)
+    node.settings["cordoned.log.dirs"] = second
+    with cluster:
+        create(node, "__consumer_offsets", "1")
+        assert node.stop() == 0
+        node.settings["cordoned.log.dirs"] = first
+        cluster.restart(node)
+        create(node, TOPIC, "1")
+        write(node, TOPIC, "kept", 5)
+        assert node.stop() == 0
+        older = shutil.copytree(second, cluster.folder / "older")
+
+        cluster.restart(node)
+        write(node, TOPIC, "lost", 5)
+        commit(node, ahead=10)
+        assert node.stop() == 0
+        shutil.rmtree(second)
+        shutil.move(older, second)
+        assert node.start().process.wait(60) != 0 and "is an older copy than" in node.log
+
+        store(node, "backup", str(cluster.folder / "backup"))
+        for directory in (first, second):
+            shutil.rmtree(directory)
+            shutil.move(next(cluster.folder.glob(f"backup/*-{directory.name}")), directory)
+        cluster.restart(node)
+        write(node, TOPIC, "new", 20)
+        assert committed(node, "ahead") == 5
+
+
 def test_older_metadata_move_no_group() -> None:
     with Cluster(voters=1, outside=1, settings=SETTINGS) as cluster:
         controller, holder = cluster.nodes.values()

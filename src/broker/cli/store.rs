@@ -11,6 +11,7 @@ use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
 use crate::config::meta_properties::{self, LAST_RUN};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, kafka_folder};
 use crate::log::repair::{remove_damaged, unplaced_batches};
+use crate::node::last_run;
 use crate::replica::clock_jumps;
 use crate::replica::manager::newest_copies::SavedNotes;
 use crate::replica::rows;
@@ -188,16 +189,31 @@ fn remove_manifest(path: &Path) -> Result<bool, String> {
 }
 
 /// Lets a start notice if a backup is restored only in part.
-fn mark_copies(places: &[backup::Place], notes: &[SavedNotes]) -> io::Result<()> {
-    places.iter().zip(notes).try_for_each(|(place, notes)| notes.write(&place.to))?;
+fn mark_copies(originals: &[PathBuf], copies: &[PathBuf], notes: &[SavedNotes]) -> io::Result<()> {
+    let pairs = || originals.iter().zip(copies);
+    copies.iter().zip(notes).try_for_each(|(copy, notes)| notes.write(copy))?;
     // With this note, a restore keeps the records although their retention has passed since.
-    places.iter().try_for_each(|place| directory_history::copy(&place.from, &place.to, clock_jumps::NOTE_FILE))?;
-    let copies: Vec<PathBuf> = places.iter().map(|place| place.to.clone()).collect();
-    directory_history::note_backup(&copies)?;
+    pairs().try_for_each(|(from, to)| directory_history::copy(from, to, clock_jumps::NOTE_FILE))?;
+    directory_history::note_backup(copies)?;
     for mark in directory_history::Mark::BACKED_UP {
-        places.iter().try_for_each(|place| mark.put(&place.to, mark.is_in(&place.from)))?;
+        pairs().try_for_each(|(from, to)| mark.put(to, mark.is_in(from)))?;
+    }
+    if may_be_from_different_times(originals) {
+        copies.iter().try_for_each(|copy| directory_history::Mark::LostWrites.put(copy, true))?;
     }
     copies.iter().try_for_each(|copy| backup_manifest::write(copy))
+}
+
+/// Their copies get one history, which would hide that. Groups that are ahead of their records would then skip new ones.
+fn may_be_from_different_times(paths: &[PathBuf]) -> bool {
+    let may_lack_writes = |path: &PathBuf| {
+        directory_history::Mark::LostWrites.is_in(path)
+            || path.join(meta_properties::LOST_END).exists()
+            || last_run::has_lost_power(path)
+    };
+    // A running broker raises the generations while they are read, so one look can be wrong.
+    let is_misfit = || (0..2).all(|_| directory_history::misfit(paths).is_some());
+    paths.len() > 1 && (paths.iter().any(may_lack_writes) || is_misfit())
 }
 
 /// The place of a log directory's backup. If there are several, each gets a folder with its path as the name.
@@ -238,8 +254,8 @@ fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
         |copy: &Path| DiskQuorumStore::open(copy).and_then(|store| store.mark_restored()).map_err(io::Error::other);
     let notes: Result<Vec<_>, _> = paths.iter().map(|path| SavedNotes::read(path)).collect();
     let notes = notes.map_err(|error| format!("cannot back up: {error}"))?;
-    let sizes = backup::back_up_all(&places, meta_properties::BACKED_UP, &[(LAST_RUN, &note)], mark_restored)
-        .and_then(|sizes| mark_copies(&places, &notes).map(|()| sizes))
+    let finish = |copies: &[PathBuf]| mark_copies(paths, copies, &notes);
+    let sizes = backup::back_up_all(&places, meta_properties::BACKED_UP, &[(LAST_RUN, &note)], mark_restored, finish)
         .map_err(|error| format!("cannot back up: {error}"))?;
     for (backup::Place { from, to }, bytes) in places.iter().zip(sizes) {
         println!("{}: saved {} MiB of records in {}", from.display(), bytes / (1024 * 1024), to.display());
@@ -436,7 +452,6 @@ fn go_on_without(path: &Path, options: RepairOptions, error: &str) -> Result<u8,
         println!("Nothing was changed.");
         return Ok(REFUSED);
     }
-    remove_manifest(path)?;
     let store = cut_at_loss(path)?;
     let broken = find(&store)?;
     show(path, &broken, &store.partitions().map_err(|error| error.to_string())?);
@@ -452,6 +467,7 @@ fn cut_at_loss(path: &Path) -> Result<DiskStore, String> {
         let path = path.display();
         format!("cannot note the loss in {path}: {error}. No record was removed. Make that folder writable, with some free space, and repeat the command")
     })?;
+    remove_manifest(path)?;
 
     // The mark stays if this fails, because a part may be cut already.
     let store = open(path, true)?;

@@ -69,7 +69,7 @@ impl Place {
 pub type MarkRestored = fn(&Path) -> io::Result<()>;
 
 /// Copies log directories as they are at one moment. `copied` names small files and folders. `notes` are small files that each copy gets, with their content.
-/// Returns the size of each one's records.
+/// `finish` gets the folders of the copies before they have their final names. Returns the size of each one's records.
 ///
 /// # Errors
 /// When something cannot be read or written. Then there is no copy.
@@ -78,6 +78,7 @@ pub fn back_up_all(
     copied: &[&str],
     notes: &[(&str, &str)],
     mark: MarkRestored,
+    finish: impl FnOnce(&[PathBuf]) -> io::Result<()>,
 ) -> io::Result<Vec<u64>> {
     if let Some(Place { to, .. }) = places.iter().find(|place| place.to.exists()) {
         return Err(io::Error::other(format!("{} exists already; name a new folder", to.display())));
@@ -93,6 +94,7 @@ pub fn back_up_all(
         let bytes = save_records(places)?;
         // The metadata come last. Topics that are newer than the records are empty then; records without a topic would be set aside.
         each(&|place| save_the_rest(&place.from, &place.unfinished(), copied, notes, mark))?;
+        finish(&places.iter().map(Place::unfinished).collect::<Vec<_>>())?;
         each(&|place| fs::rename(place.unfinished(), &place.to).and_then(|()| sync_folder(parent(&place.to))))?;
         Ok(bytes)
     })();
@@ -105,7 +107,7 @@ pub fn back_up_all(
 
 #[cfg(test)]
 pub fn back_up(from: &Path, to: &Path, copied: &[&str], notes: &[(&str, &str)]) -> io::Result<Vec<u64>> {
-    back_up_all(&[Place { from: from.to_owned(), to: to.to_owned() }], copied, notes, |_| Ok(()))
+    back_up_all(&[Place { from: from.to_owned(), to: to.to_owned() }], copied, notes, |_| Ok(()), |_| Ok(()))
 }
 
 fn save_the_rest(

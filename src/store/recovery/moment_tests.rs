@@ -44,7 +44,7 @@ fn a_backup_of_two_stores_is_one_moment() {
         let before = written.load(Ordering::Acquire);
         let place = |name| Place { from: folder.path().join(name), to: folder.path().join(format!("{name}-{number}")) };
         let places = names.map(place);
-        back_up_all(&places, &[], &[], |_| Ok(())).expect("a backup");
+        back_up_all(&places, &[], &[], |_| Ok(()), |_| Ok(())).expect("a backup");
         let [first, second] = places.map(|place| open(&place.to).partitions().expect("rows")[0].log_end_offset);
         assert!(second >= before && [0, 1].contains(&(first - second)), "{first} and {second}, after {before}");
     };
