@@ -1,11 +1,13 @@
 """kill -9 before each change of phase, and before some other changes of files. With OTTLA_TEST_LONG: before every one."""
 
+import contextlib
 import itertools
 import os
 import pathlib
 import shutil
 import signal
 import subprocess
+from collections.abc import Iterator
 
 import content
 import pytest
@@ -78,6 +80,23 @@ def test_a_kill_while_a_new_disk_becomes_kafkas(killer: pathlib.Path, tmp_path: 
         for path in ["home.unfinished", "added/store.properties", "added/records", "moving.json", "back/young-0", "back-metadata/meta.properties"]:
             victim = site.spawn("victim", ["env", f"LD_PRELOAD={killer}", f"KILL_PATH={path}", "KILL_AT=1", OTTLA, "adopt", "--back", "--config", node.properties()])
             assert victim.process.wait() == -signal.SIGKILL, f"{path}: {victim.log()}"
+
+        # Kafka's folder has no note of the added one from the swap.
+        @contextlib.contextmanager
+        def unmounted() -> Iterator[None]:
+            away = node.folders[-1].rename(tmp_path / "away")
+            yield
+            away.rename(node.folders[-1])
+
+        with unmounted():
+            assert "Name all of them" in node.adopt("--back", code=2)
+        node.adopt("--back")
+        with unmounted():
+            assert "Name all of them" in node.adopt("--keep", "ottla", code=2)
+            node.adopt("--keep", "ottla", "--force")
+        for command, code in [("--check", 1), ("--back", 2)]:
+            assert "some log directories were given back" in node.adopt(command, code=code)
+        node.adopt("--keep", "ottla")
         node.adopt("--back")
         with site.ottla():
             assert content.observe(site.bootstrap) == expected

@@ -17,7 +17,7 @@ use crate::cluster::metadata::apply::apply;
 use crate::cluster::{Delta, Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, configured, folder_name};
-use crate::config::meta_properties::{OWN, QUORUM};
+use crate::config::meta_properties::{OWN, QUORUM, siblings};
 use crate::store::disk::{DiskStore, StoreOptions, has_records};
 use crate::store::{RecordStore, continuity, spare};
 
@@ -104,6 +104,13 @@ impl Folder {
                 all.push(folder);
             }
         }
+        all
+    }
+
+    /// As [`Self::every`], without the empty ones: their volumes may not be mounted.
+    pub(super) fn present(config: &BrokerConfig) -> Vec<Self> {
+        let mut all = Self::every(config);
+        all.retain(|folder| folder.is_kafkas() || is_used(&folder.home) || folder.has_notes());
         all
     }
 
@@ -336,6 +343,17 @@ pub(super) fn phase(states: &[State]) -> Option<Phase> {
     strongest_first.into_iter().find(|phase| states.iter().any(|state| state.phase == *phase))
 }
 
+/// [`phase`] would take such folders for Kafka's. But Ottla may have taken records since `--keep ottla`.
+pub(super) fn check_one_choice(states: &[State]) -> Result<(), AdoptError> {
+    let has = |wanted: Phase| states.iter().any(|state| state.phase == wanted);
+    if has(Phase::Abandoned) && has(Phase::Serving) {
+        return refuse(
+            "some log directories were given back to Kafka, and Ottla's history counts in others. Perhaps one was not mounted during `ottla adopt --keep`. With all of them mounted, run `ottla adopt --keep ottla` or `ottla adopt --keep kafka`",
+        );
+    }
+    Ok(())
+}
+
 /// For a command, which must never change only some folders of a node.
 pub(super) fn phase_of_all(folders: &[Folder], is_forced: bool) -> Result<Phase, AdoptError> {
     let states = states(folders)?;
@@ -350,6 +368,15 @@ pub(super) fn phase_of_all(folders: &[Folder], is_forced: bool) -> Result<Phase,
         super::histories::check_single(folders)?;
     }
     phase(&states).map_or_else(|| refuse("Ottla has not adopted these folders. Name the broker's log.dirs"), Ok)
+}
+
+/// Unlike [`phase_of_all`], this also misses a disk that was added after the swap.
+pub(super) fn check_all_there(present: &[Folder], is_forced: bool) -> Result<(), AdoptError> {
+    let more = present.iter().map(|folder| siblings(&folder.home)).find(|used| used.len() > present.len());
+    let Some(used) = more.filter(|_| !is_forced) else { return Ok(()) };
+
+    let used = some_of(used.iter().map(|(_, path)| configured(path).display()));
+    refuse(format!("Ottla has used these folders: {used}. Name all of them. If one is lost for good, add --force"))
 }
 
 /// Opens the stores in these directories for `work`, and closes them.

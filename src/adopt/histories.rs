@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use super::folder::{Folder, Phase, State, lock_all, phase_of_all, states};
+use super::folder::{Folder, Phase, State, check_all_there, lock_all, phase_of_all, states};
 use super::guards::{self, Guards};
 use super::{AdoptError, at, borrowed, kraft, names, records, refuse, some_of};
 use crate::config::BrokerConfig;
@@ -195,6 +195,10 @@ pub fn keep_ottla(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>,
         return refuse(format!(
             "there is only one history, so there is nothing to choose. `ottla adopt --check` says whose it is. {BRING_BACK}"
         ));
+    }
+
+    if phase == Phase::Abandoned {
+        check_all_there(&Folder::present(config), is_forced)?;
     }
 
     let next = if phase == Phase::Abandoned { Phase::Serving } else { phase };

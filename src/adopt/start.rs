@@ -4,7 +4,7 @@ use std::fs::File;
 use std::sync::Arc;
 use tracing::{info, warn};
 
-use super::folder::{Folder, Phase, State, is_used, lock_all, phase, states, with_stores};
+use super::folder::{Folder, Phase, State, check_one_choice, is_used, lock_all, phase, states, with_stores};
 use super::guards::{self, Guards};
 use super::histories::{self, BRING_BACK, Ends, HALF_BACK};
 use super::records::side_files::CLEAN_STOP;
@@ -230,6 +230,7 @@ impl Adopted {
 /// Whether a start begins with what Kafka's files have now.
 pub(super) fn is_new(folders: &[Folder]) -> Result<bool, AdoptError> {
     let states = states(folders)?;
+    check_one_choice(&states)?;
     Ok(match phase(&states) {
         None if folders.iter().any(|folder| folder.has_barrier() && !is_used(&folder.home)) => {
             let homes = super::some_of(folders.iter().map(|folder| folder.home.display()));

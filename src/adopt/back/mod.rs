@@ -25,9 +25,10 @@ pub(crate) use view::has_read_only_store;
 
 use crate::cluster::MetadataImage;
 use crate::config::BrokerConfig;
-use crate::config::kafka_folder::configured;
-use crate::config::meta_properties::{self, siblings};
-use crate::folder::{Folder, Phase, has_store, is_used, lock_all, phase_of_all, states, with_stores};
+use crate::config::meta_properties;
+use crate::folder::{
+    Folder, Phase, check_all_there, check_one_choice, has_store, lock_all, phase_of_all, states, with_stores,
+};
 use crate::histories::{self, HALF_BACK, NO_WAY_BACK};
 use crate::records::{self, GivenBack, KafkasFiles, Layout, OtherFiles};
 use crate::types::{BrokerId, TopicIdPartition};
@@ -52,9 +53,7 @@ struct Node {
 
 impl Node {
     fn of(config: &BrokerConfig) -> Self {
-        let mut all = Folder::every(config);
-        all.retain(|folder| folder.is_kafkas() || is_used(&folder.home) || folder.has_notes());
-        Self { adopted: Folder::all(config), all }
+        Self { adopted: Folder::all(config), all: Folder::present(config) }
     }
 
     fn id(&self) -> Result<BrokerId, AdoptError> {
@@ -71,6 +70,7 @@ impl Node {
 
     fn phase(&self, is_forced: bool) -> Result<Phase, AdoptError> {
         if !self.adopted.is_empty() {
+            check_one_choice(&states(&self.all)?)?;
             return phase_of_all(&self.all, is_forced);
         }
         if self.all.iter().any(Folder::has_notes) { Ok(Phase::Serving) } else { refuse(NOT_ADOPTED) }
@@ -82,14 +82,7 @@ impl Node {
 
     /// Refuses if a folder is missing, or if Kafka has a history of its own.
     fn check_folders(&self, is_forced: bool) -> Result<(), AdoptError> {
-        let more = self.all.iter().map(|folder| siblings(&folder.home)).find(|used| used.len() > self.all.len());
-        if let Some(used) = more.filter(|_| !is_forced) {
-            let used = some_of(used.iter().map(|(_, path)| configured(path).display()));
-            return refuse(format!(
-                "Ottla has used these folders: {used}. Name all of them. If one is lost for good, add --force"
-            ));
-        }
-
+        check_all_there(&self.all, is_forced)?;
         histories::check_single(&self.adopted)
     }
 
@@ -217,7 +210,10 @@ pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<Strin
         Phase::Abandoned => lines.push(
             "These folders are Kafka's already. To give it Ottla's records once more, run `ottla adopt --keep ottla` on every node first.".to_owned(),
         ),
-        Phase::GoingBack => install(&mut node)?,
+        Phase::GoingBack => {
+            check_all_there(&node.all, is_forced)?;
+            install(&mut node)?;
+        }
         Phase::Serving => {
             for folder in &node.adopted {
                 locks.extend(folder.keep_kafka_out()?);
