@@ -80,3 +80,25 @@ def test_an_object_can_be_put_back_if_the_restored_chain_had_ended_before_the_re
         until_swept(folder, topic)
         assert lost in folder.sizes(), "the garbage collector has deleted the last copy"
         topic.check(range(KEPT + 2, KEPT + 8), 2)
+
+
+@Schedule(seconds=12)
+def test_a_rebuild_does_not_count_on_a_duplicate_that_a_paused_garbage_collector_is_about_to_delete(folder: FolderStore) -> None:
+    with Site(folder) as site:
+        topic = site.create("letters", COLD)
+        fill(topic, KEPT, range(0, 10, 2))
+        topic.until_evicted(10)
+        lost = topic.segments(folder)[1]
+        site.node.kill()
+
+        # A repeated upload has left it, and it counted as superseded while the other one was there.
+        duplicate = f"{lost[:-16]}{7:016x}"
+        folder.put(duplicate, folder.get(lost))
+        folder.delete(lost)
+        site.start_again()
+        eventually("the chain is rebuilt", lambda: topic.fetch_error(2) == 0 and "rebuilt the partition's archive" in site.node.log)
+
+        site.node.kill()
+        (folder.root / duplicate).unlink(missing_ok=True)
+        site.start_again()
+        topic.check(range(KEPT, KEPT + 10))
