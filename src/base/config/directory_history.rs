@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tracing::warn;
 
-use super::meta_properties::{self, BACKUP, LAST_RUN, OLDER_BACKUP, OWN, QUORUM, random_id_text};
+use super::meta_properties::{self, BACKUP, LAST_RUN, OLDER_BACKUP, OWN, QUORUM, STOPPED, boot_id, random_id_text};
 use crate::types::id::uuid_text;
 
 /// A folder, because 0.2.0 takes unknown files for another program's, and `cp backup/*` leaves hidden ones out.
@@ -97,6 +97,12 @@ impl<'a> Directory<'a> {
 pub fn is_backup(directory: &Path) -> Option<bool> {
     let last_run = fs::read_to_string(directory.join(LAST_RUN)).ok()?;
     Some([BACKUP, OLDER_BACKUP].contains(&last_run.trim()))
+}
+
+/// Whether the machine has restarted while the broker ran.
+pub fn has_lost_power(directory: &Path) -> bool {
+    let Ok(last) = fs::read_to_string(directory.join(LAST_RUN)) else { return false };
+    last.trim() != STOPPED && boot_id().is_some_and(|now| last.trim() != now)
 }
 
 /// Compares two backups of 0.2.0, which gave them no id. But it saved the records of all directories before it finished

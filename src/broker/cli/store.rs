@@ -11,7 +11,6 @@ use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
 use crate::config::meta_properties::{self, LAST_RUN};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, kafka_folder};
 use crate::log::repair::{remove_damaged, unplaced_batches};
-use crate::node::last_run;
 use crate::replica::clock_jumps;
 use crate::replica::manager::newest_copies::SavedNotes;
 use crate::replica::rows;
@@ -209,7 +208,7 @@ fn may_be_from_different_times(paths: &[PathBuf]) -> bool {
     let may_lack_writes = |path: &PathBuf| {
         directory_history::Mark::LostWrites.is_in(path)
             || path.join(meta_properties::LOST_END).exists()
-            || last_run::has_lost_power(path)
+            || directory_history::has_lost_power(path)
     };
     // A running broker raises the generations while they are read, so one look can be wrong.
     let is_misfit = || (0..2).all(|_| directory_history::misfit(paths).is_some());

@@ -75,12 +75,6 @@ pub(super) fn was_killed(directory: &Path) -> bool {
     !has_stopped && !whole_since(directory).is_empty()
 }
 
-/// Whether the machine has restarted while the broker ran.
-pub fn has_lost_power(directory: &Path) -> bool {
-    let Ok(last) = fs::read_to_string(directory.join(LAST_RUN)) else { return false };
-    last.trim() != STOPPED && boot_id().is_some_and(|now| last.trim() != now)
-}
-
 /// Whether a directory that seems to be a killed broker's may be an earlier state of it.
 pub(super) fn is_kill_unproven(directory: &Path) -> bool {
     was_killed(directory) && (!continuity::is_proven(directory) || generation::was_put_back(directory))

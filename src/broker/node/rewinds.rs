@@ -55,7 +55,8 @@ pub(super) fn find(log_dirs: &[PathBuf], needs_proof: bool) -> Option<Rewind> {
         }
 
         // A snapshot lacks the newest writes as a power failure does.
-        let has_lost_power = last_run::has_lost_power(path) || (needs_proof && last_run::is_kill_unproven(path));
+        let has_lost_power =
+            directory_history::has_lost_power(path) || (needs_proof && last_run::is_kill_unproven(path));
         if has_lost_power && let Err(error) = File::create(path.join(LOST_END)) {
             warn!(path = %path.display(), %error, "cannot note the power failure; only this start knows of it");
         }
