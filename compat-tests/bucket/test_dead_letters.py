@@ -1,6 +1,7 @@
 """A dead letter has the value of its record as long as any copy of that is left."""
 
 import contextlib
+import random
 import time
 from collections.abc import Iterator
 
@@ -103,3 +104,21 @@ def test_a_refused_dead_letter_does_not_take_the_others_of_its_batch_along(folde
             pass
         check_letters(letters, [0, 2])
         eventually("the log names the other one", lambda: "last_offset=2 count=1" in site.node.log)
+
+
+def test_large_records_and_batches_are_copied_if_they_fit_when_compressed(folder: FolderStore) -> None:
+    large = {"message.max.bytes": 50_000_000, "batch.size": 50_000_000, "linger.ms": 60_000, "compression.type": "zstd"}
+    values = [bytes([number]) * 600_000 for number in range(20)] + [b"x" * 3_000_000, random.randbytes(1_500_000), b"last"]
+    with Site(folder, HEARTBEATS | LONG_LOCKS) as site:
+        topic, letters = site.create("jobs", {"max.message.bytes": 2_000_000}), site.create("dlq.jobs", ENABLED)
+        writer = topic.producer(large)
+        for value in values:
+            writer.produce(topic.name, value, partition=0)
+        same(writer.flush(LIMIT_S), 0)
+
+        with rejected_afterwards(site):
+            pass
+        eventually("the letters are written", lambda: letters.offset(LATEST) >= len(values))
+        is_copied = [message.value() == value for message, value in zip(letters.messages(), values, strict=True)]
+        same(is_copied, [True] * 21 + [False, True])
+        says(site.node.log, "does not take the copy of a large record")

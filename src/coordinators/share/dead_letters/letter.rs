@@ -4,6 +4,7 @@ use bytes::BytesMut;
 
 use crate::protocol::batch_builder::{BatchBuilder, HeaderPair};
 use crate::protocol::batch_error::BatchError;
+use crate::protocol::compression::Compression;
 use crate::protocol::record_batch::BatchView;
 use crate::protocol::records::{Record, RecordReader};
 use crate::share::delivery::{Cause, Letters};
@@ -19,6 +20,9 @@ const MESSAGE: &str = "__dlq.errors.message";
 /// An upper bound for the lengths, the offset and the timestamp of a record, and for the lengths of a header.
 const RECORD_OVERHEAD_BYTES: usize = 40;
 const HEADER_OVERHEAD_BYTES: usize = 10;
+
+/// Compressing a letter takes some times its size in memory.
+const MOST_COMPRESSED_BYTES: usize = 16 * 1024 * 1024;
 
 /// Where the records of a group come from.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +43,7 @@ impl Cause {
 }
 
 /// Adds the letter about one record, with a copy of the record if there is one. Returns false if the batch would get too
-/// long. An empty batch takes every letter, but leaves out a copy that is too long.
+/// long. An empty batch takes every letter without a copy.
 pub fn add(
     batch: &mut BatchBuilder,
     max_batch_bytes: usize,
@@ -60,18 +64,32 @@ pub fn add(
     ];
     let told = told.map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
     let is_own = |header: &HeaderPair<'_>| told.iter().any(|(key, _)| *key == header.0);
-    let own = copied.into_iter().flat_map(|record| record.headers.iter()).filter(|header| !is_own(header));
-    let headers: Vec<HeaderPair<'_>> = own.chain(told).collect();
+    let own = || copied.into_iter().flat_map(|record| record.headers.iter()).filter(|header| !is_own(header));
     let (key, value) = copied.map_or((None, None), |record| (record.key, record.value));
-    let bytes = RECORD_BATCH_HEADER_BYTES + batch.uncompressed_bytes() + size_bound(key, value, &headers);
-    if bytes <= max_batch_bytes {
+    let bytes = RECORD_BATCH_HEADER_BYTES + batch.uncompressed_bytes() + size_bound(key, value, own().chain(told));
+    let fits = bytes <= max_batch_bytes || (batch.is_empty() && copied.is_none());
+    if fits {
+        let headers: Vec<HeaderPair<'_>> = own().chain(told).collect();
         batch.add(now_ms, key, value, &headers);
-    } else if batch.is_empty() {
-        batch.add(now_ms, None, None, &told);
-    } else {
-        return false;
     }
-    true
+    fits
+}
+
+/// A batch with only this letter, for a copy that [`add`] finds too long. `None` if it is still too long, or
+/// above [`MOST_COMPRESSED_BYTES`] before.
+pub fn compressed(
+    max_batch_bytes: usize,
+    origin: &Origin<'_>,
+    letter: (&Letters, i64),
+    copied: &Record<'_>,
+    now_ms: i64,
+) -> Option<BytesMut> {
+    // Every client reads gzip. A record that only zstd makes small enough has come that way.
+    [Compression::Gzip, Compression::Zstd].into_iter().find_map(|compression| {
+        let mut batch = BatchBuilder::new(compression);
+        add(&mut batch, MOST_COMPRESSED_BYTES, origin, letter, Some(copied), now_ms).then_some(())?;
+        batch.build().ok().filter(|batch| batch.len() <= max_batch_bytes)
+    })
 }
 
 /// A batch for each letter of this one.
@@ -89,9 +107,9 @@ pub fn split(batch: &[u8]) -> Result<Vec<BytesMut>, BatchError> {
     Ok(singles)
 }
 
-fn size_bound(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[HeaderPair<'_>]) -> usize {
+fn size_bound<'a>(key: Option<&[u8]>, value: Option<&[u8]>, headers: impl Iterator<Item = HeaderPair<'a>>) -> usize {
     let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-    let headers = headers.iter().map(|(key, value)| HEADER_OVERHEAD_BYTES + key.len() + length(*value));
+    let headers = headers.map(|(key, value)| HEADER_OVERHEAD_BYTES + key.len() + length(value));
     RECORD_OVERHEAD_BYTES + length(key) + length(value) + headers.sum::<usize>()
 }
 
@@ -150,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_keep_their_limit_and_a_copy_that_is_too_long_is_left_out() {
+    fn batches_keep_their_limit_and_a_copy_that_is_too_long_is_compressed() {
         let bytes = source(&[b'x'; 2000]);
         let mut reader = RecordReader::new(&BatchView::parse(&bytes).unwrap(), usize::MAX).unwrap();
         let record = reader.next().unwrap().unwrap();
@@ -161,9 +179,8 @@ mod tests {
         }
         assert!(count > 1 && batch.build().unwrap().len() <= 1500);
         let mut batch = BatchBuilder::default();
-        assert!(add(&mut batch, 1500, &ORIGIN, (&LETTERS, 8), Some(&record), 1));
-        assert!(!add(&mut batch, 1500, &ORIGIN, (&LETTERS, 9), Some(&record), 1));
-        let all = shown(batch);
-        assert!(all.len() == 1 && all[0].1.is_none(), "{all:?}");
+        assert!(!add(&mut batch, 1500, &ORIGIN, (&LETTERS, 8), Some(&record), 1) && batch.is_empty());
+        assert!(compressed(1500, &ORIGIN, (&LETTERS, 8), &record, 1).is_some_and(|batch| batch.len() <= 1500));
+        assert!(compressed(100, &ORIGIN, (&LETTERS, 8), &record, 1).is_none());
     }
 }

@@ -28,11 +28,14 @@ use crate::log::read::{ReadRange, Records};
 use crate::peers::brokers::Brokers;
 use crate::peers::leader::LeaderChannel;
 use crate::protocol::batch_builder::BatchBuilder;
+use crate::protocol::batch_error::BatchError;
 use crate::protocol::record_batch::{BatchView, Batches};
-use crate::protocol::records::RecordReader;
+use crate::protocol::records::{Record, RecordReader};
 use crate::replica::partition::{Acks, ReplicaError};
 use crate::replica::{Partition, ReplicaManager, produced};
+use crate::types::blocking::may_block;
 use crate::types::budget::{Budget, Reservation};
+use crate::types::limits::DECOMPRESSED_BATCH_MAX_BYTES;
 use crate::types::time::SharedClock;
 
 /// How long a batch is tried again. Kafka makes five attempts in about 15 seconds.
@@ -45,7 +48,7 @@ const ACKNOWLEDGE_TIME: Duration = Duration::from_secs(8);
 
 /// Bytes per read of records that are copied.
 const READ_BYTES: usize = 1024 * 1024;
-/// The maximum size of a decompressed batch whose records are copied. Of larger ones, only a description is written.
+/// The memory for a decompressed batch at the first try. A larger batch is read again.
 const OPENED_BYTES: usize = 8 * 1024 * 1024;
 
 /// Why a batch is not in the dead letter topic.
@@ -179,7 +182,12 @@ impl DeadLetters {
 
     /// Reads records that are copied. `None` if the disk cannot read them, and there is no other copy. Those in the
     /// bucket or on other replicas are awaited until they come or are deleted.
-    async fn read(&self, source: &Partition, from_offset: i64) -> Result<Option<(Records, Reservation)>, ReplicaError> {
+    async fn read(
+        &self,
+        source: &Partition,
+        from_offset: i64,
+        opened_bytes: usize,
+    ) -> Result<Option<(Records, Reservation)>, ReplicaError> {
         let mut range = ReadRange {
             from_offset,
             end_offset: from_offset,
@@ -198,7 +206,7 @@ impl DeadLetters {
                 continue;
             }
 
-            let memory = self.memory.reserve(range.most_bytes + OPENED_BYTES).await;
+            let memory = self.memory.reserve(range.most_bytes + opened_bytes).await;
             match source.read_anywhere(&range, false).await {
                 Cold::Ready(Ok(read)) => return Ok(Some((read.records, memory))),
                 Cold::Pending(download) => {
@@ -247,6 +255,13 @@ fn fault_of(error: &ReplicaError) -> Fault {
     }
 }
 
+/// How far copying has come, with the offset of the next letter.
+enum Copied {
+    Until(i64),
+    /// The next batch is too large for the reserved memory.
+    NeedsMemory(i64),
+}
+
 /// The letters of one partition on their way.
 struct Post<'a> {
     office: &'a DeadLetters,
@@ -274,37 +289,51 @@ impl Post<'_> {
 
     /// Copies these records. Those that have left the log are only described.
     async fn put_copies(&mut self, source: &Arc<Partition>, letters: &Letters) -> Result<(), ReplicaError> {
-        let mut at = letters.first_offset;
+        let (mut at, mut opened_bytes) = (letters.first_offset, OPENED_BYTES);
         while at <= letters.last_offset && self.closed.is_none() {
             let from_offset = at.max(source.start_offset());
             if from_offset > letters.last_offset {
                 break;
             }
-            let Some((records, _memory)) = self.office.read(source, from_offset).await? else { break };
-            let next = self.put_from(&records, letters, at).await;
-            if next <= at {
-                break;
+            let Some((records, _memory)) = self.office.read(source, from_offset, opened_bytes).await? else { break };
+            match self.put_from(&records, letters, at, opened_bytes).await {
+                Copied::Until(next) if next <= at => break,
+                Copied::Until(next) => at = next,
+                Copied::NeedsMemory(next) => (at, opened_bytes) = (next, DECOMPRESSED_BATCH_MAX_BYTES),
             }
-            at = next;
         }
         self.put_each(letters, at, letters.last_offset).await;
         Ok(())
     }
 
-    /// Copies records from `at` on, as far as they were read. Returns the offset after the last one.
-    async fn put_from(&mut self, records: &Records, letters: &Letters, mut at: i64) -> i64 {
+    /// Copies records from `at` on, as far as they were read.
+    async fn put_from(&mut self, records: &Records, letters: &Letters, mut at: i64, opened_bytes: usize) -> Copied {
+        let needs_memory =
+            |error: &BatchError| matches!(error, BatchError::Bomb(_)) && opened_bytes < DECOMPRESSED_BATCH_MAX_BYTES;
         for piece in &records.pieces {
             for batch in Batches::new(piece).filter_map(Result::ok) {
-                let Ok(mut reader) = RecordReader::new(&batch, OPENED_BYTES) else { continue };
+                let mut reader = match RecordReader::new(&batch, opened_bytes) {
+                    Ok(reader) => reader,
+                    Err(error) if needs_memory(&error) => return Copied::NeedsMemory(at),
+                    Err(_) => continue,
+                };
                 // A transaction marker is only described: its copy would pass for a producer's record.
                 while !batch.header.attributes.is_control()
-                    && let Some(Ok(record)) = reader.next()
+                    && let Some(record) = reader.next()
                 {
+                    let record = match record {
+                        Ok(record) => record,
+                        Err(error) if needs_memory(&error) => return Copied::NeedsMemory(at),
+                        Err(_) => break,
+                    };
                     let offset = record.offset;
                     if offset > letters.last_offset {
-                        return at;
+                        return Copied::Until(at);
                     }
-                    if offset >= at {
+                    if offset < at {
+                        // Other tasks must not wait while a large batch is skipped.
+                        tokio::task::coop::consume_budget().await;
+                    } else {
                         self.put_each(letters, at, offset - 1).await;
                         self.put(letters, offset, Some(&record)).await;
                         at = offset + 1;
@@ -316,16 +345,23 @@ impl Post<'_> {
                 at = at.max(end + 1);
             }
         }
-        at
+        Copied::Until(at)
     }
 
-    async fn put(&mut self, letters: &Letters, offset: i64, copied: Option<&crate::protocol::records::Record<'_>>) {
+    async fn put(&mut self, letters: &Letters, offset: i64, copied: Option<&Record<'_>>) {
         if self.closed.is_none() {
             let (now_ms, most) = (self.office.clock.wall_ms(), self.max_batch_bytes);
             let letter = (letters, offset);
             if !letter::add(&mut self.batch, most, &self.origin, letter, copied, now_ms) {
                 self.send().await;
-                letter::add(&mut self.batch, most, &self.origin, letter, copied, now_ms);
+                if !letter::add(&mut self.batch, most, &self.origin, letter, copied, now_ms) {
+                    if let Some(record) = copied
+                        && self.send_compressed(letter, record).await
+                    {
+                        return;
+                    }
+                    letter::add(&mut self.batch, most, &self.origin, letter, None, now_ms);
+                }
             }
             if let Some(descriptions) = &mut self.descriptions {
                 letter::add(descriptions, most, &self.origin, letter, None, now_ms);
@@ -333,6 +369,27 @@ impl Post<'_> {
         }
         let (first, _, count) = self.held.unwrap_or((offset, offset, 0));
         self.held = Some((first, offset, count + 1));
+    }
+
+    /// For a copy that is longer than a batch may be. Returns whether it has arrived.
+    async fn send_compressed(&mut self, letter: (&Letters, i64), record: &Record<'_>) -> bool {
+        if self.closed.is_some() {
+            return false;
+        }
+
+        let now_ms = self.office.clock.wall_ms();
+        let sent = match may_block(|| letter::compressed(self.max_batch_bytes, &self.origin, letter, record, now_ms)) {
+            Some(batch) => self.office.send(self.id, &batch).await,
+            None => Err(Fault::Refused(format!("its max.message.bytes is {}", self.max_batch_bytes))),
+        };
+        match &sent {
+            Ok(()) => self.office.metrics.letters_written(&self.id.group_id, 1),
+            Err(Fault::Refused(reason)) => {
+                tracing::error!(share_partition = %self.id, offset = record.offset, reason, "a dead letter topic does not take the copy of a large record; writing only where it is");
+            }
+            Err(Fault::Passing(reason) | Fault::Unusable(reason)) => self.closed = Some(reason.clone()),
+        }
+        sent.is_ok()
     }
 
     async fn send_or_describe(&self, batch: &BytesMut, descriptions: Option<BatchBuilder>) -> Result<(), Fault> {
