@@ -7,6 +7,7 @@
 After a change of Kafka's version in pom.xml: run it, read the diff, and adapt what the new versions mean to Ottla.
 """
 
+import dataclasses
 import pathlib
 import re
 import sys
@@ -21,6 +22,9 @@ KINDS = {
     "uuid": "Uuid", "string": "String", "bytes": "Bytes", "records": "Bytes",
 }
 HEADER = "//! {}\n//! Written by compat-tests/oracle/rust_schema.py from the definitions in Apache Kafka {}. Do not edit.\n\n"
+# Ottla's own tagged field for each partition of these messages: `ShareState::created_ms`. Kafka counts its tags from 0, and read.rs tracks 64.
+CREATED_MS = schema.field_of({"name": "CreatedMs", "type": "int64", "taggedVersions": "0+", "tag": 63}, {})
+WITH_CREATED_MS = {"InitializeShareGroupStateRequest", "ReadShareGroupStateResponse", "WriteShareGroupStateRequest"}
 
 
 def camel(name):
@@ -93,9 +97,17 @@ def rust_message(message, indent=0):
     return f"{head}\n{body}{' ' * indent}])" if body else f"{head}])"
 
 
+def with_own_fields(message):
+    def extended(field):
+        members = tuple(map(extended, field.fields))
+        return dataclasses.replace(field, fields=(*members, CREATED_MS) if field.name == "Partitions" else members)
+
+    return dataclasses.replace(message, fields=tuple(map(extended, message.fields))) if message.name in WITH_CREATED_MS else message
+
+
 def of_kind(jar, kind):
     """Sorted by key."""
-    return sorted((m for m in schema.messages(jar).values() if m.kind == kind), key=lambda m: m.key)
+    return sorted((with_own_fields(m) for m in schema.messages(jar).values() if m.kind == kind), key=lambda m: m.key)
 
 
 def layout(fields, version):

@@ -1,4 +1,5 @@
 //! Requests to share coordinators (KIP-932), which brokers send to each other. All have the same shape: a group, its topics, and a part for each partition.
+//! `created_ms` is a tagged field of Ottla's own. It is 0 if the sender does not know it.
 
 use anyhow::Context;
 use bytes::BytesMut;
@@ -130,13 +131,17 @@ fn by_topic<P>(parts: impl Iterator<Item = (Uuid, P)>) -> Vec<OfTopic<P>> {
 }
 
 parts! {
-    InitializePart { state_epoch: i32, start_offset: i64, }
+    InitializePart { state_epoch: i32, start_offset: i64, created_ms: i64, }
     ReadPart { leader_epoch: i32, }
-    WritePart { state_epoch: i32, leader_epoch: i32, start_offset: i64, delivery_complete_count: i32, state_batches: Vec<WireBatch>, }
+    WritePart {
+        state_epoch: i32, leader_epoch: i32, start_offset: i64, delivery_complete_count: i32, state_batches: Vec<WireBatch>, created_ms: i64,
+    }
     DeletePart {}
     SummaryPart { leader_epoch: i32, }
     Outcome { error_code: i16, error_message: Option<String>, }
-    ReadResult { error_code: i16, error_message: Option<String>, state_epoch: i32, start_offset: i64, state_batches: Vec<WireBatch>, }
+    ReadResult {
+        error_code: i16, error_message: Option<String>, state_epoch: i32, start_offset: i64, state_batches: Vec<WireBatch>, created_ms: i64,
+    }
     SummaryResult {
         error_code: i16, error_message: Option<String>, state_epoch: i32, leader_epoch: i32, start_offset: i64, delivery_complete_count: i32,
     }

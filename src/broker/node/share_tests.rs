@@ -63,6 +63,37 @@ async fn an_acknowledgement_counts_although_its_client_goes_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_of_a_deleted_group_does_not_make_a_new_group_skip_records() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = start(folder.path(), "topics: [{name: jobs, partitions: 1}]").await.unwrap();
+    let groups = &node.broker.share_groups;
+    let topic_id = node.broker.cluster.image().topic_id("jobs").unwrap();
+    let partition = node.broker.replicas.partition(topic_id, 0).unwrap();
+    for _ in 0..3 {
+        let records = build(&plain(&[1]));
+        let info = BatchInfo::new(0, &BatchView::parse(&records).unwrap().header, None);
+        let (_, written) = partition.append(records, &[info], AppendOrigin::Client, Acks::All, -1, None).unwrap();
+        written.done().await.unwrap();
+    }
+
+    let id = SharePartitionId { group_id: "group".into(), topic_id, partition: 0 };
+    assert_eq!(groups.states.initialize(vec![(id.clone(), (1, 2))]).await, [Ok(())]);
+    let leader_epoch = partition.check_leader(-1).unwrap().leader_epoch;
+    let led = groups.leaders.open(&id, &partition, leader_epoch, &LIMITS, async { Ok(0) }).await.unwrap();
+    let member: Arc<str> = "member".into();
+    assert_eq!(groups.leaders.take(&led, &member, &ONE, 1 << 20, 1 << 20, &LIMITS).await.unwrap().acquired.len(), 1);
+
+    tokio::time::sleep(Duration::from_millis(2)).await;
+    assert_eq!(groups.states.delete(vec![id.clone()]).await, [Ok(())]);
+    assert_eq!(groups.states.initialize(vec![(id.clone(), (1, 0))]).await, [Ok(())]);
+
+    // The old member's connection ends only now.
+    assert_eq!(groups.leaders.release(&led, &member, &LIMITS).await, Err(ResponseError::NotLeaderOrFollower));
+    assert_eq!(groups.states.progress(vec![id]).await[0].unwrap().start_offset, 0);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_share_group_stays_until_its_states_can_be_deleted() {
     let folder = tempfile::tempdir().unwrap();
     let node = start(folder.path(), "topics: [{name: jobs, partitions: 1}]").await.unwrap();

@@ -15,7 +15,7 @@ use super::dead_letters::DeadLetters;
 use super::delivery::{AcknowledgeError, Acknowledgement, Acquired, Change, Delivery, Letters, Span, Wish};
 use super::isolation::aborted_batches;
 use super::persister::Persister;
-use super::state::StateBatch;
+use super::state::{ANY_CREATION, StateBatch};
 use super::{SharePartitionId, Write, lost_tails};
 use crate::bucket::cache::{Cold, Download};
 use crate::group::config::Limits;
@@ -36,6 +36,7 @@ pub struct Led {
     partition: Arc<Partition>,
     leader_epoch: LeaderEpoch,
     state_epoch: i32,
+    created_ms: i64,
     /// A new load would find at least this, unless an administrator has replaced the state.
     stored: Mutex<Stored>,
     /// Whether that must be checked before the next use.
@@ -70,6 +71,12 @@ const LEAST_READ_BYTES: usize = 64 * 1024;
 const RUNS_AT_ONCE: usize = 64;
 
 impl Led {
+    /// Has what the coordinator needs to fence this leader.
+    fn empty_write(&self) -> Write {
+        let Self { created_ms, state_epoch, leader_epoch, .. } = *self;
+        Write { created_ms, state_epoch, leader_epoch, ..Write::default() }
+    }
+
     /// How much to read for this number of records. Members allow many MB, but want a few hundred records.
     fn bytes_for(&self, records: i64) -> usize {
         let records = usize::try_from(records).unwrap_or(0);
@@ -225,8 +232,7 @@ impl ShareLeaders {
     /// Otherwise the next load would find a later beginning, and skip the records in between. Members that come
     /// together share one [`Led`], so they all store the same offset.
     async fn store_beginning(&self, led: &Arc<Led>, start_offset: i64) -> Result<(), ResponseError> {
-        let write =
-            Write { state_epoch: led.state_epoch, leader_epoch: led.leader_epoch, start_offset, ..Write::default() };
+        let write = Write { start_offset, ..led.empty_write() };
         // The fetch has other partitions to serve, and tries again.
         let written = self.states.write_within(led.id.clone(), write, Duration::ZERO).await;
         if matches!(written, Err(ResponseError::FencedLeaderEpoch | ResponseError::FencedStateEpoch)) {
@@ -263,7 +269,9 @@ impl ShareLeaders {
         let stored =
             Stored { has_begun: state.start_offset != NOT_BEGUN, start, has_batches: !state.batches.is_empty() };
         if let Some(known) = known {
-            if state.state_epoch == known.state_epoch && Some(stored) >= stored_before {
+            let creations = [state.created_ms, known.created_ms];
+            let is_replaced = state.created_ms != known.created_ms && !creations.contains(&ANY_CREATION);
+            if !is_replaced && state.state_epoch == known.state_epoch && Some(stored) >= stored_before {
                 known.is_doubted.store(false, Ordering::Release);
                 return Ok(known);
             }
@@ -275,6 +283,7 @@ impl ShareLeaders {
             partition: Arc::clone(partition),
             leader_epoch,
             state_epoch: state.state_epoch,
+            created_ms: state.created_ms,
             stored: Mutex::new(stored),
             is_doubted: AtomicBool::new(false),
             delivery: Mutex::new(Delivery::load(&state.batches, start)),
@@ -473,9 +482,8 @@ impl ShareLeaders {
             let delivery = led.delivery.lock();
             (delivery.start(), delivery.complete())
         };
-        let (state_epoch, leader_epoch) = (led.state_epoch, led.leader_epoch);
         let has_batches = batches.iter().any(|batch| batch.last_offset >= start_offset);
-        let write = Write { state_epoch, leader_epoch, start_offset, complete, batches };
+        let write = Write { start_offset, complete, batches, ..led.empty_write() };
         let written = self.states.write(led.id.clone(), write).await;
         if let Err(error) = written {
             // A deleted partition has no position, and another leader stores its own.

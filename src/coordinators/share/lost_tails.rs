@@ -40,7 +40,7 @@ pub(super) async fn correct(
         return Ok(());
     }
 
-    states.initialize(vec![(id.clone(), (state.state_epoch, start_offset))]).await.pop().transpose()?;
+    states.move_back(id.clone(), &state, start_offset).await?;
     log_correction(id, start_offset);
     Ok(())
 }

@@ -44,6 +44,8 @@ use crate::types::{LeaderEpoch, TopicIdPartition};
 /// What a partition's leader stores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Write {
+    /// Of the state that the leader has read.
+    pub created_ms: i64,
     pub state_epoch: i32,
     pub leader_epoch: LeaderEpoch,
     pub start_offset: i64,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::questions::Question;
-use super::state::StateBatch;
+use super::state::{ANY_CREATION, StateBatch};
 use super::{Progress, ShareCoordinator, SharePartitionId, Write};
 use crate::peers::brokers::Brokers;
 use crate::protocol::share_state::{
@@ -30,6 +30,7 @@ type ResultOf<Q> = <<Q as Request>::Response as StateResponse>::Part;
 /// The stored state, as the leader of a partition needs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
+    pub created_ms: i64,
     pub state_epoch: i32,
     pub start_offset: i64,
     pub batches: Vec<StateBatch>,
@@ -47,13 +48,28 @@ impl Persister {
     /// Creates the state of partitions, each with its state epoch and its start offset.
     pub async fn initialize(&self, beginnings: Vec<(SharePartitionId, (i32, i64))>) -> Vec<Result<(), ResponseError>> {
         let part = |(id, (state_epoch, start_offset)): (SharePartitionId, _)| {
-            let part = InitializePart { partition: id.partition, state_epoch, start_offset };
+            let part = InitializePart { partition: id.partition, state_epoch, start_offset, created_ms: ANY_CREATION };
             (id, part)
         };
         let results = self
             .ask::<InitializeShareGroupStateRequest>(beginnings.into_iter().map(part).collect(), self.patience)
             .await;
         results.into_iter().map(|result| result.map(drop)).collect()
+    }
+
+    /// Gives this state another start, and forgets its acknowledgements.
+    ///
+    /// # Errors
+    /// `FencedStateEpoch` if it was replaced since it was read, and those of the coordinator.
+    pub async fn move_back(
+        &self,
+        id: SharePartitionId,
+        state: &Stored,
+        start_offset: i64,
+    ) -> Result<(), ResponseError> {
+        let Stored { state_epoch, created_ms, .. } = *state;
+        let part = InitializePart { partition: id.partition, state_epoch, start_offset, created_ms };
+        self.ask_one::<InitializeShareGroupStateRequest>(id, part, self.patience).await.map(drop)
     }
 
     /// For a new leader of the partition. It does not wait for a coordinator that is loading.
@@ -64,6 +80,7 @@ impl Persister {
         let part = ReadPart { partition: id.partition, leader_epoch };
         let state = self.ask_one::<ReadShareGroupStateRequest>(id, part, Duration::ZERO).await?;
         Ok(Stored {
+            created_ms: state.created_ms,
             state_epoch: state.state_epoch,
             start_offset: state.start_offset,
             batches: state.state_batches.iter().map(StateBatch::try_from).collect::<Result<_, _>>()?,
@@ -89,6 +106,7 @@ impl Persister {
             start_offset: write.start_offset,
             delivery_complete_count: write.complete,
             state_batches: write.batches.into_iter().map(WireBatch::from).collect(),
+            created_ms: write.created_ms,
         };
         self.ask_one::<WriteShareGroupStateRequest>(id, part, patience).await.map(drop)
     }

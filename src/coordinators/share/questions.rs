@@ -42,6 +42,7 @@ impl Question for InitializeShareGroupStateRequest {
         part: &Self::Part,
         effects: &mut ShareEffects,
     ) -> Decided<Self> {
+        shard.check_creation(id, part.created_ms)?;
         shard.initialize(id, part.state_epoch, part.start_offset, effects)?;
         Ok(done(id))
     }
@@ -60,6 +61,7 @@ impl Question for ReadShareGroupStateRequest {
             state_epoch: state.state_epoch,
             start_offset: state.start_offset,
             state_batches: state.batches.iter().copied().map(WireBatch::from).collect(),
+            created_ms: state.created_ms,
             ..ReadResult::default()
         })
     }
@@ -75,6 +77,7 @@ impl Question for WriteShareGroupStateRequest {
         effects: &mut ShareEffects,
     ) -> Decided<Self> {
         let write = Write {
+            created_ms: part.created_ms,
             state_epoch: part.state_epoch,
             leader_epoch: part.leader_epoch,
             start_offset: part.start_offset,

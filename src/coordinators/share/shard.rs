@@ -4,7 +4,7 @@ use kafka_protocol::ResponseError;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::state::{NO_STATE_EPOCH, START_AFTER_LOSS, ShareState, UNKNOWN, Update, combined};
+use super::state::{ANY_CREATION, NO_STATE_EPOCH, START_AFTER_LOSS, ShareState, UNKNOWN, Update, combined};
 use super::{Progress, SharePartitionId, Surroundings, Write, lost_tails, records};
 use crate::cluster::MetadataImage;
 use crate::cluster::metadata::lost_tails::LostTail;
@@ -62,6 +62,15 @@ impl ShareShard {
 
     fn known(&self, id: &SharePartitionId) -> Result<&Kept, ResponseError> {
         self.kept.get(id).ok_or(ResponseError::InvalidRequest)
+    }
+
+    /// Refuses a request that is about a deleted state. Its offsets could make a new group skip records.
+    ///
+    /// # Errors
+    /// `FencedStateEpoch`.
+    pub fn check_creation(&self, id: &SharePartitionId, created_ms: i64) -> Result<(), ResponseError> {
+        let is_same = self.kept.get(id).is_some_and(|kept| kept.state.created_ms == created_ms);
+        if is_same || created_ms == ANY_CREATION { Ok(()) } else { Err(ResponseError::FencedStateEpoch) }
     }
 
     fn put(&mut self, id: &SharePartitionId, kept: Option<Kept>, effects: &mut ShareEffects) {
@@ -140,6 +149,7 @@ impl ShareShard {
         effects: &mut ShareEffects,
     ) -> Result<(), ResponseError> {
         let Kept { state, .. } = self.known(id)?;
+        self.check_creation(id, write.created_ms)?;
         if state.leader_epoch > write.leader_epoch {
             return Err(ResponseError::FencedLeaderEpoch);
         }
@@ -255,8 +265,9 @@ impl ShareShard {
 
     fn replay_update(&mut self, id: SharePartitionId, update: &Update) {
         // Its snapshot is lost, or it is pruned and a newer one follows.
+        const CREATED_MS: i64 = ANY_CREATION + 1;
         let without_snapshot =
-            || Kept { state: ShareState::begun(NO_STATE_EPOCH, START_AFTER_LOSS, None, 0), updates: 0 };
+            || Kept { state: ShareState::begun(NO_STATE_EPOCH, START_AFTER_LOSS, None, CREATED_MS), updates: 0 };
         let kept = self.kept.entry(id).or_insert_with(without_snapshot);
         if update.snapshot_epoch > kept.state.snapshot_epoch {
             // The missing snapshot may have moved the group back.

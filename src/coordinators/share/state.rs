@@ -48,8 +48,10 @@ pub struct StateBatch {
 /// Unknown, or not to be changed.
 pub const UNKNOWN: i32 = -1;
 
-/// The state epoch of a state that is missing, or that replaces a lost one. It is below the epochs of all groups, so it
-/// fences nobody.
+/// For [`ShareState::created_ms`] in a request. Nodes of 0.2.0 send none.
+pub const ANY_CREATION: i64 = 0;
+
+/// The state epoch of a state that is missing, or that replaces a lost one. It is below the epochs of all groups.
 pub const NO_STATE_EPOCH: i32 = 0;
 
 /// Where a group goes on whose position is lost. The partition's leader moves it up to the log start.
@@ -66,6 +68,8 @@ pub struct ShareState {
     pub start_offset: i64,
     /// The number of finished records after the start, or [`UNKNOWN`].
     pub complete: i32,
+    /// Stays the same until the state is deleted. A new group with the same name begins with low epochs again, so only
+    /// this tells their states apart.
     pub created_ms: i64,
     pub written_ms: i64,
     /// Sorted, without overlaps, and none before the start.
@@ -92,7 +96,7 @@ impl ShareState {
             start_offset,
             // Nobody knows the lag before the group has an offset.
             complete: if start_offset == NOT_BEGUN { UNKNOWN } else { 0 },
-            created_ms: now_ms,
+            created_ms: previous.map_or(now_ms, |previous| previous.created_ms),
             written_ms: now_ms,
             batches: Vec::new(),
         }
@@ -111,7 +115,7 @@ impl ShareState {
 
     /// The same state as a new snapshot.
     pub fn snapshot(&self, now_ms: i64) -> Self {
-        Self { snapshot_epoch: self.snapshot_epoch + 1, created_ms: now_ms, written_ms: now_ms, ..self.clone() }
+        Self { snapshot_epoch: self.snapshot_epoch + 1, written_ms: now_ms, ..self.clone() }
     }
 }
 

@@ -100,7 +100,7 @@ impl World {
     }
 
     async fn write(&self, start_offset: i64, complete: i32, batches: Vec<StateBatch>) -> Result<(), ResponseError> {
-        let write = Write { state_epoch: 1, leader_epoch: 4, start_offset, complete, batches };
+        let write = Write { state_epoch: 1, leader_epoch: 4, start_offset, complete, batches, ..Write::default() };
         self.states.write(id(0), write).await
     }
 }
@@ -236,6 +236,33 @@ async fn a_group_that_begins_once_more_keeps_its_position() {
         world.initialize(0, state_epoch, NOT_BEGUN).await.unwrap();
         assert_eq!(world.states.read(id(0), 4).await.unwrap(), before);
     }
+}
+
+#[tokio::test]
+async fn a_request_about_a_deleted_state_does_not_move_its_successor() {
+    let mut world = World::new(2).await;
+    world.initialize(0, 1, 0).await.unwrap();
+    let old = world.states.read(id(0), 4).await.unwrap();
+    let write = |start_offset| Write {
+        created_ms: old.created_ms,
+        state_epoch: 1,
+        leader_epoch: 4,
+        start_offset,
+        ..Write::default()
+    };
+
+    // Snapshots and a new coordinator do not fence the leader.
+    for start_offset in 1..10 {
+        tokio::time::sleep(Duration::from_millis(2)).await;
+        world.states.write(id(0), write(start_offset)).await.unwrap();
+        world.lead().await;
+    }
+
+    world.delete().await.unwrap();
+    world.initialize(0, 1, 3).await.unwrap();
+    assert_eq!(world.states.write(id(0), write(500)).await, Err(ResponseError::FencedStateEpoch));
+    assert_eq!(world.states.move_back(id(0), &old, 400).await, Err(ResponseError::FencedStateEpoch));
+    assert_eq!(world.progress().await.unwrap().start_offset, 3);
 }
 
 #[tokio::test]

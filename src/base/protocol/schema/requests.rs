@@ -544,7 +544,9 @@ pub(super) static REQUESTS: [Option<Message>; 95] = [
         f("groupId", String),
         f("topics", Array(&Struct(&[
             f("topicId", Uuid),
-            f("partitions", Array(&Struct(&[f("partition", Int32), f("stateEpoch", Int32), f("startOffset", Int64)]))),
+            f("partitions", Array(&Struct(&[
+                f("partition", Int32), f("stateEpoch", Int32), f("startOffset", Int64), f("createdMs", Int64).tag(63),
+            ]))),
         ]))),
     ])),
     Some(m("ReadShareGroupStateRequest", 0, 0, 0, 0, &[
@@ -564,6 +566,7 @@ pub(super) static REQUESTS: [Option<Message>; 95] = [
                     f("firstOffset", Int64), f("lastOffset", Int64), f("deliveryState", Int8),
                     f("deliveryCount", Int16),
                 ]))),
+                f("createdMs", Int64).tag(63),
             ]))),
         ]))),
     ])),

@@ -762,6 +762,7 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
                     f("firstOffset", Int64), f("lastOffset", Int64), f("deliveryState", Int8),
                     f("deliveryCount", Int16),
                 ]))),
+                f("createdMs", Int64).tag(63),
             ]))),
         ]))),
     ])),
