@@ -101,3 +101,27 @@ def test_a_kill_while_a_new_disk_becomes_kafkas(killer: pathlib.Path, tmp_path: 
         with site.ottla():
             assert content.observe(site.bootstrap) == expected
             assert content.values(site.bootstrap, "young") == ["by Ottla"]
+
+
+def test_a_disk_that_has_missed_a_new_adoption_does_not_bring_its_old_records_back(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        node, added = site.node, tmp_path / "added"
+        node.folders.append(added)
+        with site.ottla():
+            content.create(site, {"young": (1, {})})
+            content.write(site.bootstrap, "young", ["first"])
+        node.adopt("--back")
+
+        node.folders.remove(added)
+        shutil.copytree(added / "young-0", node.folders[0] / "young-0")
+        with site.ottla():
+            content.write(site.bootstrap, "young", ["second"])
+
+        node.folders.append(added)
+        assert "from different adoptions" in node.adopt("--check", code=1)
+        for command in [["--back"], ["--keep", "ottla"], ["--keep", "ottla", "--force"]]:
+            assert "from different adoptions" in node.adopt(*command, code=2)
+
+        node.folders.remove(added)
+        with site.ottla():
+            assert content.values(site.bootstrap, "young") == ["first", "second"]

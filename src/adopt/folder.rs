@@ -17,9 +17,10 @@ use crate::cluster::metadata::apply::apply;
 use crate::cluster::{Delta, Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, configured, folder_name};
-use crate::config::meta_properties::{OWN, QUORUM, siblings};
+use crate::config::meta_properties::{OWN, QUORUM, all_ids, siblings};
 use crate::store::disk::{DiskStore, StoreOptions, has_records};
 use crate::store::{RecordStore, continuity, spare};
+use crate::types::id::uuid_text;
 
 /// In the home. Kafka 2 must be able to read all files of the home itself, but it does not look into folders.
 pub(super) const ADOPTION: &str = "adoption";
@@ -344,12 +345,39 @@ pub(super) fn phase(states: &[State]) -> Option<Phase> {
 }
 
 /// [`phase`] would take such folders for Kafka's. But Ottla may have taken records since `--keep ottla`.
-pub(super) fn check_one_choice(states: &[State]) -> Result<(), AdoptError> {
+pub(super) fn check_not_partly_given_back(states: &[State]) -> Result<(), AdoptError> {
     let has = |wanted: Phase| states.iter().any(|state| state.phase == wanted);
     if has(Phase::Abandoned) && has(Phase::Serving) {
         return refuse(
             "some log directories were given back to Kafka, and Ottla's history counts in others. Perhaps one was not mounted during `ottla adopt --keep`. With all of them mounted, run `ottla adopt --keep ottla` or `ottla adopt --keep kafka`",
         );
+    }
+    Ok(())
+}
+
+/// A folder that was missing at a later adoption still has its old home. Its copies of partitions would win over the
+/// newer ones. Each adoption gives the homes new ids, and the old home still lists those from before.
+pub(super) fn check_one_adoption(folders: &[Folder]) -> Result<(), AdoptError> {
+    let is_id_of = |id: &str, folder: &Folder| all_ids(&folder.home).into_iter().any(|own| uuid_text(own) == id);
+    let knows = |one: &Folder, other: &Folder| siblings(&one.home).iter().any(|(id, _)| is_id_of(id, other));
+    let knows_place = |one: &Folder, other: &Folder| {
+        siblings(&one.home).iter().any(|(_, path)| configured(path) == configured(&other.home))
+    };
+
+    for adopted in folders.iter().filter(|folder| folder.has_note(STATE) && !all_ids(&folder.home).is_empty()) {
+        let is_stranger = |other: &&Folder| {
+            other.path != adopted.path
+                && knows_place(other, adopted)
+                && !knows(other, adopted)
+                && !knows(adopted, other)
+        };
+        if let Some(other) = folders.iter().filter(|folder| is_used(&folder.home)).find(is_stranger) {
+            return refuse(format!(
+                "{} and {} are from different adoptions, so their records do not fit together. Take the one that was missing at the last adoption out of log.dirs. Keep its files: they may have records that the others lack",
+                other.path.display(),
+                adopted.path.display()
+            ));
+        }
     }
     Ok(())
 }
@@ -370,7 +398,7 @@ pub(super) fn phase_of_all(folders: &[Folder], is_forced: bool) -> Result<Phase,
     phase(&states).map_or_else(|| refuse("Ottla has not adopted these folders. Name the broker's log.dirs"), Ok)
 }
 
-/// Unlike [`phase_of_all`], this also misses a disk that was added after the swap.
+/// Unlike [`phase_of_all`], this also notices the absence of a disk that was added after the swap.
 pub(super) fn check_all_there(present: &[Folder], is_forced: bool) -> Result<(), AdoptError> {
     let more = present.iter().map(|folder| siblings(&folder.home)).find(|used| used.len() > present.len());
     let Some(used) = more.filter(|_| !is_forced) else { return Ok(()) };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use super::folder::{Folder, Phase, State, check_all_there, lock_all, phase_of_all, states};
+use super::folder::{Folder, Phase, State, check_all_there, check_one_adoption, lock_all, phase_of_all, states};
 use super::guards::{self, Guards};
 use super::{AdoptError, at, borrowed, kraft, names, records, refuse, some_of};
 use crate::config::BrokerConfig;
@@ -178,6 +178,7 @@ pub fn keep_ottla(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>,
     let mut folders = Folder::every(config);
     folders.retain(|folder| folder.is_kafkas() || folder.has_notes());
     let _locks = lock_all(&folders)?;
+    check_one_adoption(&folders)?;
     replace_lost_states(&folders)?;
 
     let has_only_new_disks = !folders.is_empty() && !folders.iter().any(Folder::is_kafkas);

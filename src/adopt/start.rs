@@ -4,7 +4,10 @@ use std::fs::File;
 use std::sync::Arc;
 use tracing::{info, warn};
 
-use super::folder::{Folder, Phase, State, check_one_choice, is_used, lock_all, phase, states, with_stores};
+use super::folder::{
+    Folder, Phase, State, check_not_partly_given_back, check_one_adoption, is_used, lock_all, phase, states,
+    with_stores,
+};
 use super::guards::{self, Guards};
 use super::histories::{self, BRING_BACK, Ends, HALF_BACK};
 use super::records::side_files::CLEAN_STOP;
@@ -39,6 +42,10 @@ impl Adopted {
         if is_new(&adopted.folders)? {
             adopted.adopt(config)?;
         } else {
+            if !adopted.folders.is_empty() {
+                // With the disks that were added after the swap.
+                check_one_adoption(&Folder::present(config))?;
+            }
             adopted.resume(config)?;
         }
         Ok(adopted)
@@ -230,7 +237,11 @@ impl Adopted {
 /// Whether a start begins with what Kafka's files have now.
 pub(super) fn is_new(folders: &[Folder]) -> Result<bool, AdoptError> {
     let states = states(folders)?;
-    check_one_choice(&states)?;
+    // A new adoption sets all earlier homes aside.
+    if !states.iter().all(|state| matches!(state.phase, Phase::Importing | Phase::Imported | Phase::Abandoned)) {
+        check_one_adoption(folders)?;
+    }
+    check_not_partly_given_back(&states)?;
     Ok(match phase(&states) {
         None if folders.iter().any(|folder| folder.has_barrier() && !is_used(&folder.home)) => {
             let homes = super::some_of(folders.iter().map(|folder| folder.home.display()));

@@ -27,7 +27,8 @@ use crate::cluster::MetadataImage;
 use crate::config::BrokerConfig;
 use crate::config::meta_properties;
 use crate::folder::{
-    Folder, Phase, check_all_there, check_one_choice, has_store, lock_all, phase_of_all, states, with_stores,
+    Folder, Phase, check_all_there, check_not_partly_given_back, check_one_adoption, has_store, lock_all, phase_of_all,
+    states, with_stores,
 };
 use crate::histories::{self, HALF_BACK, NO_WAY_BACK};
 use crate::records::{self, GivenBack, KafkasFiles, Layout, OtherFiles};
@@ -70,7 +71,8 @@ impl Node {
 
     fn phase(&self, is_forced: bool) -> Result<Phase, AdoptError> {
         if !self.adopted.is_empty() {
-            check_one_choice(&states(&self.all)?)?;
+            check_one_adoption(&self.all)?;
+            check_not_partly_given_back(&states(&self.all)?)?;
             return phase_of_all(&self.all, is_forced);
         }
         if self.all.iter().any(Folder::has_notes) { Ok(Phase::Serving) } else { refuse(NOT_ADOPTED) }
