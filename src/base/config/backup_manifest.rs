@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use super::directory_history::{self, FOLDER};
+use super::directory_history::{self, FOLDER, Mark};
 use super::meta_properties::{self, QUORUM};
 
 const FILE: &str = "manifest.json";
@@ -37,7 +37,18 @@ pub fn write(directory: &Path) -> io::Result<()> {
             }
         }
     }
-    directory_history::write(directory, FILE, &manifest)
+    directory_history::write(directory, FILE, &manifest)?;
+    Mark::OpenedBackup.put(directory, false)
+}
+
+/// Call this before a command opens the store, and [`write()`] after it. If the command is killed, the list still counts
+/// for the files that the store does not replace or delete. Returns whether there is a list.
+///
+/// # Errors
+/// When the directory cannot be written.
+pub fn allow_changes(directory: &Path) -> io::Result<bool> {
+    let has_list = directory.join(FOLDER).join(FILE).exists();
+    Mark::OpenedBackup.put(directory, has_list).map(|()| has_list)
 }
 
 /// Says what the directory lacks, if it is an incomplete copy of a backup.
@@ -59,7 +70,15 @@ pub fn lack(directory: &Path) -> Option<String> {
 fn first_lack(directory: &Path, manifest: &Manifest) -> Option<String> {
     // A start notices that by itself, and gets the metadata from the other nodes.
     let has_lost_quorum = !directory.join(QUORUM).exists();
-    let mut expected = manifest.iter().filter(|(name, _)| !(has_lost_quorum && name.starts_with(QUORUM)));
+    // An open store replaces its index files, and deletes record files that hold nothing any more.
+    let was_opened = Mark::OpenedBackup.is_in(directory);
+    let may_have_changed = |name: &str| {
+        let is_kept_record_file = Path::new(name).extension().is_some_and(|kind| kind == "rec" || kind == "kafka")
+            && directory.join(name).exists();
+        was_opened && name.starts_with("records/") && !is_kept_record_file
+    };
+    let is_excused = |name: &str| (has_lost_quorum && name.starts_with(QUORUM)) || may_have_changed(name);
+    let mut expected = manifest.iter().filter(|(name, _)| !is_excused(name));
 
     expected.find_map(|(name, bytes)| match fs::metadata(directory.join(name)) {
         Ok(file) if file.len() >= *bytes => None,
@@ -68,7 +87,7 @@ fn first_lack(directory: &Path, manifest: &Manifest) -> Option<String> {
     })
 }
 
-/// Call this before the directory is opened, which changes its files. Returns whether it had a list.
+/// Call this before the directory stops being a backup. Returns whether it had a list.
 ///
 /// # Errors
 /// When the list stays.
@@ -79,5 +98,6 @@ pub fn remove(directory: &Path) -> io::Result<bool> {
     }
 
     fs::remove_file(folder.join(FILE))?;
+    Mark::OpenedBackup.put(directory, false)?;
     File::open(folder)?.sync_all().map(|()| true)
 }

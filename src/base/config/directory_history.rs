@@ -172,6 +172,8 @@ pub enum Mark {
     LostDirectory,
     /// The quorum's log was put back from a copy, and its store has not noted that yet.
     MetadataPutBack,
+    /// A command has opened this backup, and has not listed its files again.
+    OpenedBackup,
 }
 
 impl Mark {
@@ -190,6 +192,7 @@ impl Mark {
             Self::FencesAfterRestore => "fences-after-restore",
             Self::LostDirectory => "lost-directory",
             Self::MetadataPutBack => "metadata-put-back",
+            Self::OpenedBackup => "opened-backup",
         }
     }
 

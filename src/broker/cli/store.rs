@@ -166,7 +166,8 @@ impl StoreCommand {
 /// Runs a command that opens the directory. If that is a backup, the list of its files fits again afterwards.
 fn keeping_manifest(path: &Path, command: impl FnOnce() -> Result<u8, String>) -> Result<u8, String> {
     check_complete(path)?;
-    let had_manifest = remove_manifest(path)?;
+    let had_manifest =
+        backup_manifest::allow_changes(path).map_err(|error| format!("cannot write to {}: {error}", path.display()))?;
 
     let result = command();
     if had_manifest {

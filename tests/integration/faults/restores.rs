@@ -132,6 +132,37 @@ fn an_incomplete_copy_of_a_backup_is_noticed() {
 }
 
 #[test]
+fn a_backup_keeps_its_list_of_files_if_a_check_is_killed() {
+    let (site, broker) = Site::new();
+    assert!(site.store("backup monday one two"));
+    broker.kill();
+
+    // The check cannot end, because nobody reads what it prints.
+    let (_reader, full) = std::os::unix::net::UnixStream::pair().unwrap();
+    full.set_nonblocking(true).unwrap();
+    while std::io::Write::write(&mut &full, &[0]).is_ok() {}
+    full.set_nonblocking(false).unwrap();
+    let mut check = command(&["store", "check", "monday/two"]);
+    let mut check = check.current_dir(site.0.path()).stdout(std::os::fd::OwnedFd::from(full)).spawn().unwrap();
+    let has_opened = (0..6000).any(|_| {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        site.path("monday/two/index").exists()
+    });
+    check.kill().unwrap();
+    assert!(has_opened && !check.wait().unwrap().success());
+
+    site.copy("monday/one", "one");
+    site.copy("monday/two", "two");
+    let files = fs::read_dir(site.path("two/records")).unwrap().map(|entry| entry.unwrap().path());
+    let first = files.filter(|path| path.extension().is_some_and(|kind| kind == "rec")).min().unwrap();
+    File::options().write(true).open(first).unwrap().set_len(4096).unwrap();
+    site.assert_refuses("incomplete copy of a backup");
+
+    site.copy("monday/two", "two");
+    site.assert_serves(&[]);
+}
+
+#[test]
 fn a_key_that_is_left_in_the_file_overrules_no_later_restore() {
     let (site, broker) = Site::new();
     assert!(site.store("backup monday one two") && site.store("backup tuesday one two"));
