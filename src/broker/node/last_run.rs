@@ -325,6 +325,27 @@ mod tests {
     }
 
     #[test]
+    fn a_start_that_ends_early_does_not_turn_a_kill_into_a_power_failure() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = folder.path();
+        let has_lost_end = |needs_proof| super::super::rewinds::find(&[directory.to_owned()], needs_proof).is_some();
+        run(directory, FIRST);
+        let _ = fs::remove_dir_all(directory.join(crate::config::directory_history::FOLDER));
+        assert!(is_kill_unproven(directory));
+
+        for _ in 0..2 {
+            assert_eq!((has_lost_end(false), has_lost_end(true)), (false, true));
+            begin(directory, SECOND, &whole_since(directory));
+        }
+
+        fs::write(directory.join(LAST_RUN), "an earlier boot\n").unwrap();
+        for _ in 0..2 {
+            assert_eq!((has_lost_end(false), has_lost_end(true)), (true, true));
+            begin(directory, SECOND, &whole_since(directory));
+        }
+    }
+
+    #[test]
     fn another_boot_without_a_stop_loses_records() {
         let folder = tempfile::tempdir().unwrap();
         let directory = folder.path();

@@ -20,6 +20,9 @@ use crate::types::blocking::may_block;
 const FENCES: [(Mark, Rewind); 2] =
     [(Mark::FencesAfterPowerFailure, Rewind::Unsynced), (Mark::FencesAfterRestore, Rewind::Whole)];
 
+/// The content of [`LOST_END`] if the only cause is a kill without proof. Then nobody is fenced.
+const UNPROVEN_KILL: &str = "unproven kill\n";
+
 fn is_unused_backup(path: &Path) -> bool {
     directory_history::is_backup(path) == Some(true) || last_run::is_copy_of_running(path)
 }
@@ -54,15 +57,34 @@ pub(super) fn find(log_dirs: &[PathBuf], needs_proof: bool) -> Option<Rewind> {
             return Some(Rewind::Whole);
         }
 
-        // A snapshot lacks the newest writes as a power failure does.
-        let has_lost_power =
-            directory_history::has_lost_power(path) || (needs_proof && last_run::is_kill_unproven(path));
-        if has_lost_power && let Err(error) = File::create(path.join(LOST_END)) {
-            warn!(path = %path.display(), %error, "cannot note the power failure; only this start knows of it");
-        }
-        (has_lost_power || path.join(LOST_END).exists()).then_some(Rewind::Unsynced)
+        may_have_lost_end(path, needs_proof).then_some(Rewind::Unsynced)
     };
     log_dirs.iter().filter_map(of_directory).max()
+}
+
+/// Leaves [`LOST_END`] for the next start, in case that this one ends early.
+fn may_have_lost_end(path: &Path, needs_proof: bool) -> bool {
+    let file = path.join(LOST_END);
+    let note = |cause: &str| {
+        if let Err(error) = fs::write(&file, cause) {
+            warn!(path = %path.display(), %error, "cannot note the power failure; only this start knows of it");
+        }
+    };
+
+    if directory_history::has_lost_power(path) {
+        note("");
+        return true;
+    }
+    if file.exists() {
+        return needs_proof || !fs::read_to_string(&file).is_ok_and(|cause| cause == UNPROVEN_KILL);
+    }
+
+    // A snapshot lacks the newest writes as a power failure does.
+    let is_unproven = needs_proof && last_run::is_kill_unproven(path);
+    if is_unproven {
+        note(UNPROVEN_KILL);
+    }
+    is_unproven
 }
 
 /// The controllers went back to a backup, so their ISRs and leader epochs say nothing about this broker's logs. These count

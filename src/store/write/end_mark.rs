@@ -81,7 +81,7 @@ impl EndMark {
         // A rename works on a full disk, too. Without its note of the last run, a directory only counts as less certain.
         let lost_end = log_dir.join(LOST_END);
         fs::rename(log_dir.join(FILE), &lost_end)
-            .or_else(|_| create(&lost_end).map(drop))
+            .or_else(|_| File::create(&lost_end).map(drop))
             .or_else(|_| fs::rename(log_dir.join(LAST_RUN), &lost_end))
     }
 
