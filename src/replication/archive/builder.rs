@@ -99,7 +99,7 @@ impl<'a> Builder<'a> {
 
     /// The same if no footer has them. A producer may still send a batch again that was deleted before its upload.
     pub fn take_producers_of_log(&mut self) -> Result<(), LogError> {
-        self.producers = self.log.producers_before(self.end_offset(), usize::MAX)?.into_iter().collect();
+        self.producers = self.log.producers_before(self.end_offset(), i64::MAX, usize::MAX)?.into_iter().collect();
         Ok(())
     }
 

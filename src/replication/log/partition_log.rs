@@ -503,9 +503,14 @@ impl PartitionLog {
     }
 
     /// See [`Producers::deleted_before`].
-    pub fn producers_before(&self, start_offset: i64, most: usize) -> Result<Vec<(i64, ProducerEntry)>, LogError> {
+    pub fn producers_before(
+        &self,
+        start_offset: i64,
+        below_offset: i64,
+        most: usize,
+    ) -> Result<Vec<(i64, ProducerEntry)>, LogError> {
         let mut state = self.state.lock();
-        Ok(self.loaded(&mut state)?.producers.deleted_before(start_offset, most))
+        Ok(self.loaded(&mut state)?.producers.deleted_before(start_offset, below_offset, most))
     }
 
     /// The producers that have a transaction open.

@@ -264,17 +264,17 @@ impl Producers {
         before
     }
 
-    /// What a log that begins at `start_offset` cannot learn from its batches: the `most` producers that wrote last
-    /// before it, as they were there. None has a transaction open.
-    pub fn deleted_before(&self, start_offset: i64, most: usize) -> Vec<(i64, ProducerEntry)> {
+    /// What a log that begins at `start_offset` cannot learn from its batches: the producers as they were there, without
+    /// open transactions. Returns the `most` newest of those whose last batch ends below `below_offset`, the newest first.
+    pub fn deleted_before(&self, start_offset: i64, below_offset: i64, most: usize) -> Vec<(i64, ProducerEntry)> {
         let mut earlier: Vec<_> = self
             .iter()
             .filter_map(|(id, entry)| Some((id, entry.before(start_offset)?)))
-            .filter(|(_, entry)| !entry.batches.is_empty())
+            .filter(|(_, entry)| entry.last_offset().is_some_and(|last| last < below_offset))
             .map(|(id, entry)| (id, ProducerEntry { current_txn_first_offset: None, ..entry }))
             .collect();
 
-        earlier.sort_unstable_by_key(|(_, entry)| Reverse(entry.batches.last().map(|last| last.last_offset)));
+        earlier.sort_unstable_by_key(|(_, entry)| Reverse(entry.last_offset()));
         earlier.truncate(most);
         earlier
     }
@@ -390,6 +390,11 @@ impl Producers {
 }
 
 impl ProducerEntry {
+    /// Of the last batch.
+    pub fn last_offset(&self) -> Option<i64> {
+        self.batches.last().map(|last| last.last_offset)
+    }
+
     /// The entry after `batch` was appended. `before` is the previous entry.
     pub fn after(before: Option<&ProducerEntry>, batch: &ProducerBatch, last_offset: i64) -> ProducerEntry {
         let mut entry = match before {

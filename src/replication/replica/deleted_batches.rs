@@ -11,14 +11,17 @@ use crate::log::LogError;
 use crate::log::producers::ProducerEntry;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
-/// Keeps the answer below 10 MB. Only the producers that wrote last can still wait for an acknowledgement.
-const MOST_PRODUCERS: usize = 10_000;
+/// Keeps an answer below 10 MB.
+const PRODUCERS_PER_PAGE: usize = 10_000;
 
 #[derive(Serialize, Deserialize)]
 pub struct DeletedBatches {
     id: TopicIdPartition,
     leader_epoch: LeaderEpoch,
     start_offset: i64,
+    /// Asks for the next page: the producers whose last deleted batch ends below this offset.
+    #[serde(default)]
+    below_offset: Option<i64>,
 }
 
 /// A producer id, and its entry as the log stores it.
@@ -32,9 +35,10 @@ impl Call for DeletedBatches {
 }
 
 pub fn answer(replicas: &ReplicaManager, question: DeletedBatches) -> Result<Vec<EncodedProducer>, ApiError> {
-    let DeletedBatches { id, leader_epoch, start_offset } = question;
-    let producers =
-        ask_leader::answer(replicas, id, leader_epoch, |log| log.producers_before(start_offset, MOST_PRODUCERS))?;
+    let DeletedBatches { id, leader_epoch, start_offset, below_offset } = question;
+    let producers = ask_leader::answer(replicas, id, leader_epoch, |log| {
+        log.producers_before(start_offset, below_offset.unwrap_or(i64::MAX), PRODUCERS_PER_PAGE)
+    })?;
     Ok(producers.into_iter().map(|(id, entry)| (id, entry.encode().to_vec())).collect())
 }
 
@@ -47,9 +51,21 @@ pub(super) async fn ask(
 ) -> Result<Vec<(i64, ProducerEntry)>, LogError> {
     let Some(leaders) = leaders else { return Ok(Vec::new()) };
     let id = partition.id();
-    let encoded = ask_leader::ask(leaders, partition, &DeletedBatches { id, leader_epoch, start_offset }).await?;
-
     let decode = |(producer_id, entry): EncodedProducer| Some((producer_id, ProducerEntry::decode(&entry)?));
-    let decoded: Option<Vec<_>> = encoded.into_iter().flatten().map(decode).collect();
-    decoded.ok_or(LogError::DamagedState { id, what: "a producer from the leader" })
+
+    let (mut all, mut below_offset) = (Vec::new(), None);
+    loop {
+        let question = DeletedBatches { id, leader_epoch, start_offset, below_offset };
+        let encoded = ask_leader::ask(leaders, partition, &question).await?;
+        let page: Option<Vec<_>> = encoded.into_iter().flatten().map(decode).collect();
+        let page = page.ok_or(LogError::DamagedState { id, what: "a producer from the leader" })?;
+
+        let oldest = page.last().and_then(|(_, entry)| entry.last_offset());
+        let is_last = page.len() < PRODUCERS_PER_PAGE || oldest == below_offset;
+        all.extend(page);
+        if is_last {
+            return Ok(all);
+        }
+        below_offset = oldest;
+    }
 }
