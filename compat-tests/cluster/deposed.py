@@ -3,6 +3,7 @@
 import contextlib
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
 from losses import create, write
@@ -13,6 +14,7 @@ from wire import records
 
 OFFSET_OUT_OF_RANGE = 1
 NOT_LEADER = 6
+REQUEST_TIMED_OUT = 7
 # COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
 ASK_AGAIN = (14, 15, 16)
 INVALID_PRODUCER_ID_MAPPING = 49
@@ -125,6 +127,38 @@ def test_a_deposed_broker_sends_clients_on_before_its_lease_is_over() -> None:
         until_in_sync(cluster, 2, "records")
         tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=quorum, check=False)
         eventually("its doubt ends", lambda: fetch_error(old, 25) == OFFSET_OUT_OF_RANGE)
+
+
+def produce_error(node: Node, timeout_ms: int = 50_000) -> int:
+    """Of a write with acks=1."""
+    topics = [{"Name": "records", "PartitionData": [{"Index": 0, "Records": records.batch()}]}]
+    answer = ask(node, "Produce", 9, {"Acks": 1, "TimeoutMs": timeout_ms, "TopicData": topics})
+    return int(answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"])
+
+
+def test_a_deposed_leader_acknowledges_nothing_before_its_lease_is_over() -> None:
+    with led_by_node_2(LONG_SESSIONS) as cluster:
+        old = cluster.nodes[2]
+        assert produce_error(old) == 0
+        depose(cluster, RESET)
+        eventually("it may have a successor", lambda: fetch_error(old, 15) == NOT_LEADER)
+        assert produce_error(old, timeout_ms=1000) == REQUEST_TIMED_OUT
+
+
+def test_a_leader_without_enough_followers_acknowledges_when_its_doubt_ends() -> None:
+    """It commits nothing, so only the quorum can end the wait of the write."""
+    with led_by_node_2(LONG_SESSIONS) as cluster, ThreadPoolExecutor() as pool:
+        quorum, leader, follower = cluster.nodes.values()
+        tool("configs", "--alter", "--topic", "records", "--add-config", "min.insync.replicas=2", node=quorum)
+        assert follower.stop() == 0
+        until_in_sync(cluster, 1, "records")
+
+        quorum.kill()
+        eventually("it may have a successor", lambda: fetch_error(leader, 15) == NOT_LEADER)
+        answer = pool.submit(produce_error, leader)
+        assert not wait([answer], timeout=0.5).done
+        cluster.restart(quorum)
+        assert answer.result() == 0
 
 
 def test_a_deposed_coordinator_does_not_refuse_a_producer_of_its_successor() -> None:

@@ -61,6 +61,10 @@ impl RegistryError {
         matches!(self.error_code, code::FORWARDING | code::NO_LEADER)
     }
 
+    pub fn leader_in_doubt() -> Self {
+        Self::no_leader("it waits for the quorum to confirm that it still leads")
+    }
+
     pub fn no_subject(subject: &str) -> Self {
         Self::new(code::SUBJECT_NOT_FOUND, format!("Subject '{subject}' not found."))
     }

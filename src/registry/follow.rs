@@ -24,6 +24,9 @@ use crate::types::limits::DECOMPRESSED_BATCH_MAX_BYTES;
 /// Between two rounds that nobody waits for.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// When the quorum's leader restarts, the leader of `_schemas` is in doubt until the next one has answered.
+const DOUBT_PATIENCE: Duration = Duration::from_secs(3);
+
 /// After so long without the leader, the node reads everything again: compaction may have removed tombstones.
 const LONG_ABSENCE: Duration = Duration::from_secs(600);
 
@@ -46,10 +49,10 @@ impl SchemaRegistry {
     /// Returns when the state has every change that was acknowledged before this call.
     ///
     /// # Errors
-    /// Within a second, if there is no leader or it does not answer.
+    /// Within a second, if there is no leader or it does not answer. A little later if it is in doubt.
     pub async fn catch_up(&self) -> Result<()> {
         self.check_enabled()?;
-        let has_own_log = self.led().is_ok_and(|led| led.ends_at(self.state.load().position));
+        let has_own_log = self.surely_led().is_ok_and(|led| led.ends_at(self.state.load().position));
         if has_own_log && self.spare_partitions().is_empty() {
             return Ok(());
         }
@@ -66,7 +69,8 @@ impl SchemaRegistry {
             // A slow disk or a busy processor of this node is no failover.
             let is_slow = error.is_none() && self.leader() == Ok(Some(self.brokers.own_id));
             let goes_on = rounds.chunks.load(Ordering::Relaxed) != chunks;
-            if !(goes_on || is_slow && began.elapsed() < WORK_PATIENCE) {
+            let is_in_doubt = error == Some(RegistryError::leader_in_doubt()) && began.elapsed() < DOUBT_PATIENCE;
+            if !(goes_on || is_in_doubt || is_slow && began.elapsed() < WORK_PATIENCE) {
                 return Err(error.unwrap_or_else(|| RegistryError::no_leader("it does not answer")));
             }
         }

@@ -67,8 +67,15 @@ impl SchemaRegistry {
         Ok(Led { partition, epoch: leadership.leader_epoch })
     }
 
-    pub(super) async fn read_as_leader(&self, from: Position) -> Result<(Chunk, Bytes)> {
+    /// For reads. A write proves by its commit that this node leads.
+    pub(super) fn surely_led(&self) -> Result<Led> {
         let led = self.led()?;
+        led.partition.check_no_successor().map_err(|_| RegistryError::leader_in_doubt())?;
+        Ok(led)
+    }
+
+    pub(super) async fn read_as_leader(&self, from: Position) -> Result<(Chunk, Bytes)> {
+        let led = self.surely_led()?;
         if led.ends_at(from) {
             return Ok((Chunk { starts_over: false, next: from, is_last: true, lost_records: 0 }, Bytes::new()));
         }

@@ -126,6 +126,8 @@ impl LogError {
 pub struct Appended {
     pub base_offset: i64,
     pub last_offset: i64,
+    /// In which the leader has taken the request.
+    pub leader_epoch: LeaderEpoch,
     /// Set if the batch is a duplicate: the timestamp with which it was stored.
     pub duplicate_timestamp_ms: Option<i64>,
 }
@@ -359,7 +361,7 @@ impl PartitionLog {
         let base_offset = state.next_offset;
         let loaded = self.loaded(&mut state)?;
         let changes = match check_producers(&loaded.producers, batches, origin, base_offset)? {
-            Producing::Duplicate(found) => return Ok(duplicate(&found)),
+            Producing::Duplicate(found) => return Ok(duplicate(&found, leader_epoch)),
             Producing::Fresh(changes) => changes,
         };
         loaded.note_epoch(leader_epoch, base_offset);
@@ -400,7 +402,7 @@ impl PartitionLog {
             loaded.unsaved_epochs.clear();
         }
         self.invariants(&state);
-        Ok(Appended { base_offset, last_offset: next_offset - 1, duplicate_timestamp_ms: None })
+        Ok(Appended { base_offset, last_offset: next_offset - 1, leader_epoch, duplicate_timestamp_ms: None })
     }
 
     fn submit(
@@ -675,9 +677,9 @@ fn check_producers(
     Ok(Producing::Fresh(changes))
 }
 
-fn duplicate(found: &BatchMetadata) -> Appended {
+fn duplicate(found: &BatchMetadata, leader_epoch: LeaderEpoch) -> Appended {
     let (base_offset, last_offset) = (found.first_offset(), found.last_offset);
-    Appended { base_offset, last_offset, duplicate_timestamp_ms: Some(found.timestamp_ms) }
+    Appended { base_offset, last_offset, leader_epoch, duplicate_timestamp_ms: Some(found.timestamp_ms) }
 }
 
 /// Writes offsets into the batches' headers. Returns the offset after the last record, and the largest timestamp.

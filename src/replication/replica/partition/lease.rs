@@ -1,27 +1,53 @@
-//! What a leader does while its lease is over. Another broker may lead by now, or the quorum may only be down.
+//! What a leader does while its lease is over or in doubt. Another broker may lead by now, or the quorum may only be down.
 //!
 //! Fetches do not tell which: after a pause of the process, old ones wait in its sockets. Only a follower that copies a
 //! new record does. So `acks=1` waits for the in-sync replicas, as `acks=all` does.
 
 use std::time::Duration;
+use tokio::time::sleep;
 
 use super::{Partition, ReplicaError};
+use crate::log::partition_log::Appended;
 use crate::replica::waiters::OffsetWait;
+
+/// How often a waiting write looks whether the doubt has ended.
+const DOUBT_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Partition {
     /// What an `acks=1` write still waits for after it is written. Ask just before the answer: the process or the disk
     /// may have stood still since the append.
     ///
     /// # Errors
-    /// Another broker leads now, and may not have the records.
-    pub fn confirm_written(&self, last_offset: i64) -> Result<OffsetWait, ReplicaError> {
+    /// Another broker leads or has led meanwhile, and may not have the records.
+    pub fn confirm_written(&self, appended: &Appended) -> Result<OffsetWait, ReplicaError> {
         let leadership = self.leadership.read();
         if leadership.replicas <= 1 {
             return Ok(OffsetWait::Passed);
         }
         self.check(&leadership, -1)?;
-        let may_have_successor = self.lease.is_over() || self.pending_changes.stalled.has(&self.log);
-        Ok(if may_have_successor { self.progress.committed.wait_for(last_offset + 1) } else { OffsetWait::Passed })
+
+        let end_offset = appended.last_offset + 1;
+        let is_kept = leadership.leader_epoch == appended.leader_epoch
+            || matches!(self.log.diverging_epoch(appended.leader_epoch, end_offset), Ok(None));
+        if !is_kept {
+            return Err(self.not_leader());
+        }
+        Ok(if self.may_have_successor() { self.progress.committed.wait_for(end_offset) } else { OffsetWait::Passed })
+    }
+
+    /// The other end of the wait from [`Self::confirm_written`]. With too few in-sync replicas, nothing is committed.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn until_confirmed(&self, appended: &Appended) -> Result<(), ReplicaError> {
+        while self.may_have_successor() {
+            sleep(DOUBT_INTERVAL).await;
+        }
+        self.confirm_written(appended)?.done().await
+    }
+
+    fn may_have_successor(&self) -> bool {
+        self.lease.is_in_doubt() || self.pending_changes.stalled.has(&self.log)
     }
 
     /// Call it before you tell a client that it is ahead of this log. It would reset its position, or give up.
@@ -95,8 +121,14 @@ mod tests {
             Ok(appended.last_offset)
         }
 
+        fn confirm(&self, last_offset: i64) -> Result<OffsetWait, ReplicaError> {
+            let appended =
+                Appended { base_offset: last_offset, last_offset, leader_epoch: 0, duplicate_timestamp_ms: None };
+            self.1.confirm_written(&appended)
+        }
+
         fn is_acknowledged(&self, offset: i64) -> bool {
-            let wait = self.1.confirm_written(offset);
+            let wait = self.confirm(offset);
             wait.is_ok_and(|wait| wait.done().now_or_never() == Some(Ok(())))
         }
 
@@ -120,8 +152,19 @@ mod tests {
         let offset = leader.write().unwrap();
 
         leader.1.pending_changes.stalled.set(leader.1.log.place().store.path(), true);
-        assert!(leader.1.confirm_written(offset).unwrap().done().now_or_never().is_none());
+        assert!(leader.confirm(offset).unwrap().done().now_or_never().is_none());
         assert!(leader.write().is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_of_a_later_epoch_acknowledges_only_what_it_has_kept() {
+        let leader = Leader::new(3);
+        let kept = leader.write().unwrap();
+        leader.1.set_leadership(&led_by(ME, 2, 3, 3));
+        let replaced = leader.write().unwrap();
+
+        assert!(leader.is_acknowledged(kept));
+        assert!(!leader.is_acknowledged(replaced), "the record at this offset is not from epoch 0");
     }
 
     #[tokio::test(start_paused = true)]
@@ -134,7 +177,7 @@ mod tests {
         leader.followers_fetch(before + 1);
         let after = leader.write().unwrap();
         assert!(!leader.is_acknowledged(after));
-        let waiting = leader.1.confirm_written(after).unwrap();
+        let waiting = leader.confirm(after).unwrap();
         leader.1.set_leadership(&led_by(2, 1, 3, 3));
         leader.1.lease.renew(Instant::now());
         assert!(matches!(waiting.done().await, Err(ReplicaError::NotLeader { .. })));

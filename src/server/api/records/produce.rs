@@ -500,8 +500,11 @@ async fn answer(
                 Stage::Appended { appended, log_append_time_ms, partition, wait } => {
                     let mut done = acknowledge(context, &partition, wait, deadline).await;
                     if acks_leader && done.is_ok() {
-                        done = match partition.confirm_written(appended.last_offset) {
-                            Ok(wait) => acknowledge(context, &partition, wait, deadline).await,
+                        done = match partition.confirm_written(&appended) {
+                            Ok(OffsetWait::Passed) => Ok(()),
+                            Ok(wait) => {
+                                Box::pin(acknowledge_in_doubt(context, &partition, &appended, wait, deadline)).await
+                            }
                             Err(error) => Err(error.error()),
                         };
                     }
@@ -547,6 +550,21 @@ async fn acknowledge(
         done = timeout_at(deadline, waiting).await;
     }
     done.map_or(Err(ResponseError::RequestTimedOut), |done| done.map_err(|error| error.error()))
+}
+
+/// For an `acks=1` write while another broker may lead. Either the followers or the quorum prove that none does.
+async fn acknowledge_in_doubt(
+    context: &RequestContext,
+    partition: &Partition,
+    appended: &Appended,
+    wait: OffsetWait,
+    deadline: tokio::time::Instant,
+) -> Result<(), ResponseError> {
+    tokio::select! {
+        biased;
+        done = acknowledge(context, partition, wait, deadline) => done,
+        confirmed = partition.until_confirmed(appended) => confirmed.map_err(|error| error.error()),
+    }
 }
 
 fn failed(index: i32, failure: Failure) -> PartitionReply {
