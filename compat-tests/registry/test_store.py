@@ -157,6 +157,40 @@ def test_an_import_takes_the_ids_of_schemas_that_were_deleted_on_purpose(broker:
     assert [registry.register("c", record("c"), id=1), registry.register("d", record("d"), id=2)] == [1, 2]
 
 
+def test_a_deleted_schema_that_is_imported_again_keeps_its_id_when_it_is_lost(broker: Broker) -> None:
+    registry = broker.registry
+    assert registry.register("a", record("a")) == 1
+    registry.remove("a")
+    registry.ok("PUT", "/mode", {"mode": "IMPORT"})
+    assert registry.register("a", record("a"), id=1) == 1
+    tool("topics", "--delete", "--topic", "_schemas", node=broker)
+    broker.restart()
+
+    registry.ok("PUT", "/mode", {"mode": "IMPORT"})
+    assert registry.refuses("b", record("b"), id=1) == 42205
+
+
+def test_a_lost_import_does_not_give_its_id_back_to_the_deleted_schema(broker: Broker) -> None:
+    registry = broker.registry
+    assert registry.register("old", '"int"') == 1
+    registry.remove("old")
+    registry.ok("PUT", "/mode", {"mode": "IMPORT"})
+    assert registry.register("new", '"long"', id=1) == 1
+
+    # The topic ends before the deletion.
+    tool("topics", "--delete", "--topic", "_schemas", node=broker)
+    broker.restart()
+    produce(broker, "_schemas", [stored("old", 1, '"int"')])
+    assert registry.get("/subjects") == ["old"]
+    assert [registry.error("GET", path) for path in ["/schemas/ids/1", "/subjects/old/versions/latest"]] == [50001, 50001]
+    assert [registry.refuses(subject, '"int"') for subject in ["old", "other"]] == [50001, 50001]
+
+    registry.remove("old")
+    registry.ok("PUT", "/mode", {"mode": "IMPORT"})
+    assert registry.register("new", '"long"', id=1) == 1
+    assert registry.get("/schemas/ids/1") == {"schema": '"long"'}
+
+
 def test_no_id_is_given_again_after_a_restore(broker: Broker, tmp_path: pathlib.Path) -> None:
     registry = broker.registry
     store(broker, "backup", str(tmp_path / "backup"))

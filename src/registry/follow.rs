@@ -91,6 +91,7 @@ impl SchemaRegistry {
             let is_unused = self.leader() == Ok(None) && self.state.load().position.topic_id.is_nil();
             if is_awaited() || !is_unused {
                 let round = rounds.begun.fetch_add(1, Ordering::SeqCst) + 1;
+                let began = Instant::now();
                 let result = self.round(succeeded_at.elapsed() > LONG_ABSENCE).await;
                 let before = std::mem::replace(&mut *rounds.last_error.lock(), result.clone().err());
                 if let Err(error) = result {
@@ -104,7 +105,7 @@ impl SchemaRegistry {
                         continue;
                     }
                 } else {
-                    succeeded_at = Instant::now();
+                    succeeded_at = began;
                     rounds.furthest_offset.store(0, Ordering::Relaxed);
                     rounds.done.send_replace(round);
                     rounds.ended.notify_one();
@@ -126,13 +127,14 @@ impl SchemaRegistry {
         let before = self.state();
         let mut state = if starts_over { State::default() } else { State::clone(&before) };
         let mut after_last_record = state.position.offset;
+        let mut is_from_start = state.position.offset == 0;
         loop {
             let (chunk, batches): (Chunk, Bytes) = match leader == self.brokers.own_id {
                 true => self.read_as_leader(state.position).await?,
                 false => self.ask_leader(leader, &Question::Read(state.position)).await?,
             };
             if chunk.starts_over {
-                (state, after_last_record) = (State::default(), 0);
+                (state, after_last_record, is_from_start) = (State::default(), 0, true);
                 // The log may have lost records, whose ids clients still use.
                 if before.position.topic_id == chunk.next.topic_id {
                     before.highest_ids().into_iter().for_each(|(context, id)| state.note_id(context, id));
@@ -158,8 +160,13 @@ impl SchemaRegistry {
             }
             state.position = chunk.next;
             if chunk.is_last {
-                if let Some(rewound) = state.for_second_reading() {
-                    (state, after_last_record) = (rewound, 0);
+                // Compaction removes a tombstone at once if a newer record has its key. So the schema that is in the way
+                // may be a deleted one.
+                let may_lack_tombstone = !is_from_start && state.id_conflicts > before.id_conflicts;
+                if let Some(rewound) =
+                    state.for_second_reading().or_else(|| may_lack_tombstone.then(|| state.rewound()))
+                {
+                    (state, after_last_record, is_from_start) = (rewound, 0, true);
                     continue;
                 }
 

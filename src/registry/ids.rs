@@ -68,6 +68,9 @@ impl SchemaRegistry {
         if self.used_ids().is_outdated(&used) {
             return Err(RegistryError::no_leader("it has only now learned that the ids must jump"));
         }
+        if self.used_ids().is_taken(&used) {
+            return Err(RegistryError::no_leader("another leader has given the id meanwhile"));
+        }
         Ok(())
     }
 
@@ -96,6 +99,23 @@ impl SchemaRegistry {
             }
         }
     }
+}
+
+/// Refuses a deleted schema whose id has got another one since. It is back if `_schemas` has lost its newest records.
+///
+/// # Errors
+/// With the way out.
+pub fn check_not_replaced(used_ids: &SchemaIds, version: &Version) -> Result<()> {
+    let id = version.id;
+    if !used_ids.has_other_schema(subject::context(&version.subject), id, || version.schema.content.checksum()) {
+        return Ok(());
+    }
+
+    let message = format!(
+        "An import has given the id {id} to another schema, but this node still has the deleted one. If that lasts, the \
+         topic _schemas has lost records: delete all versions with this id permanently, and import the newer schema again"
+    );
+    Err(RegistryError::new(code::STORE, message))
 }
 
 /// What the metadata must have before the decision's records are written: its id, and the ids that lose their last version.

@@ -145,8 +145,9 @@ impl SchemaRegistry {
             return Err(RegistryError::no_leader("another program writes to the topic"));
         }
         for bytes in batches {
-            let appended =
-                self.log.append(0, led.epoch, Batch { bytes, may_be_lost: false, must_sync: false, ends: None }).await;
+            // Records with this id may outlast a power failure of all replicas, and nobody could read them.
+            let batch = Batch { bytes, may_be_lost: false, must_sync: true, ends: None };
+            let appended = self.log.append(0, led.epoch, batch).await;
             appended.map_err(|error| match error {
                 AppendError::NotLeader { .. } | AppendError::UnknownPartition { .. } => RegistryError::no_leader(error),
                 _ => RegistryError::store(error),

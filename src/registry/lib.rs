@@ -18,7 +18,7 @@ pub mod content;
 mod contract;
 pub mod error;
 mod follow;
-mod ids;
+pub mod ids;
 mod leader;
 pub mod message;
 mod others;
@@ -149,6 +149,7 @@ impl SchemaRegistry {
                 .find(|version| is_in_subject(version))
                 .or_else(|| state.uses_of_guid(guid).next()),
         }?;
+        ids::check_not_replaced(&self.used_ids(), version).ok()?;
         Some(Found { id: version.id, is_in_subject: is_in_subject(version), version: version.clone() })
     }
 
@@ -166,6 +167,7 @@ impl SchemaRegistry {
         };
         let in_subject = ids.iter().find_map(|id| state.use_in(subject, *id));
         let version = in_subject.or_else(|| state.uses(context, *ids.first()?).next())?;
+        ids::check_not_replaced(&self.used_ids(), version).ok()?;
         Some(Found { id: version.id, is_in_subject: in_subject.is_some(), version: version.clone() })
     }
 

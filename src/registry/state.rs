@@ -79,6 +79,8 @@ pub struct State {
     spellings: OrdMap<Key, Vec<Bytes>>,
     races: races::Races,
     id_counts: HashMap<Format, usize>,
+    /// The number of records that were skipped, because another schema had their id.
+    pub(super) id_conflicts: u64,
 }
 
 impl State {

@@ -168,6 +168,16 @@ fn the_quorum_stores_no_id_that_was_chosen_before_a_restore_was_known() {
 }
 
 #[test]
+fn a_deposed_leader_does_not_take_the_id_that_its_successor_has_given() {
+    let mut registry = Registry::default();
+    let mut late = SchemaIds::of(&registry.image).next("", 0).unwrap();
+    late.checksums.insert(late.id, 7);
+    assert_eq!(registry.register("a", json!({ "schema": r#""int""# })), Ok((late.id, 1)));
+
+    assert!(use_ids(&registry.image, &[late], 0).records.is_empty());
+}
+
+#[test]
 fn the_version_minus_one_adds_a_version_that_inherits() {
     let mut registry = Registry::default();
     let schema = r#""int""#;

@@ -10,6 +10,7 @@ use crate::content::{Content, LATEST, Stored};
 use crate::contract::{Metadata, RuleSet, VERSION_PROPERTY};
 use crate::coordinator::records::CoordinatorRecord;
 use crate::error::{RegistryError, Result, code};
+use crate::ids::check_not_replaced;
 use crate::parser::Candidate;
 use crate::record::{self, Key};
 use crate::schema::Origin;
@@ -56,6 +57,7 @@ impl<'a> Rules<'a> {
         subject::check(subject)?;
         schema.rule_set.as_deref().map_or(Ok(()), RuleSet::check)?;
         if let Some(version) = self.registered(offer) {
+            check_not_replaced(self.used_ids, version)?;
             return Ok(decision(Vec::new(), version.id, version.number));
         }
         self.check_writable(subject)?;
@@ -102,6 +104,7 @@ impl<'a> Rules<'a> {
         }
         let context = subject::context(subject);
         if let Some(id) = self.state.id_of(context, &candidate.content) {
+            self.state.uses(context, id).next().map_or(Ok(()), |used| check_not_replaced(self.used_ids, used))?;
             return Ok(self.add(subject, number, id, candidate.content));
         }
 
@@ -129,7 +132,10 @@ impl<'a> Rules<'a> {
                 )));
             }
             None => candidate.content,
-            Some(used) if self.matching(&candidate, &[used]).is_some() => used.schema.content.clone(),
+            Some(used) if self.matching(&candidate, &[used]).is_some() => {
+                check_not_replaced(self.used_ids, used)?;
+                used.schema.content.clone()
+            }
             Some(_) => {
                 let message = format!("Overwrite new schema with id {id} is not permitted: another schema has this id");
                 return Err(RegistryError::not_permitted(message));

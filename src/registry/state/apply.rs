@@ -19,12 +19,15 @@ type Applied = Result<(), Box<dyn Error>>;
 impl State {
     /// The state with which the topic must be read again, if later records have shown that earlier ones may not count.
     pub fn for_second_reading(&self) -> Option<Self> {
-        self.races.is_outdated().then(|| {
-            let position = Position { offset: 0, ..self.position };
-            let mut state = Self { position, races: self.races.rewound(), ..Self::default() };
-            self.highest_ids().into_iter().for_each(|(context, id)| state.note_id(context, id));
-            state
-        })
+        self.races.is_outdated().then(|| self.rewound())
+    }
+
+    /// The state for reading the topic from its start. The used ids stay.
+    pub fn rewound(&self) -> Self {
+        let position = Position { offset: 0, ..self.position };
+        let mut state = Self { position, races: self.races.rewound(), ..Self::default() };
+        self.highest_ids().into_iter().for_each(|(context, id)| state.note_id(context, id));
+        state
     }
 
     /// Redpanda's registry uses no transactions, so a copy has added this offset.
@@ -144,9 +147,13 @@ impl State {
                 self.remove_first_try(&subject, id, &content);
             }
         }
-        let schema = match self.uses(subject::context(&subject), id).next().map(|used| &used.schema) {
-            Some(known) if is_same_text(&known.content.text, &content.text) => Arc::clone(known),
-            Some(_) => return Err(format!("an earlier schema has the id {id}").into()),
+        let known = self.uses(subject::context(&subject), id).next().map(|used| Arc::clone(&used.schema));
+        let schema = match known {
+            Some(known) if is_same_text(&known.content.text, &content.text) => known,
+            Some(_) => {
+                self.id_conflicts += 1;
+                return Err(format!("an earlier schema has the id {id}").into());
+            }
             None => Stored::new(content, guid),
         };
         let subject = self.all_versions(&subject).first().map_or(subject, |first| Arc::clone(&first.subject));

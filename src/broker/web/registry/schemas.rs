@@ -12,6 +12,7 @@ use super::{Answer, shape};
 use crate::api::subject_rights::READ;
 use crate::registry::content::SchemaJson;
 use crate::registry::error::{RegistryError, Result, code};
+use crate::registry::ids::check_not_replaced;
 use crate::registry::rules::Rules;
 use crate::registry::state::{State, Version};
 use crate::registry::subject;
@@ -93,6 +94,8 @@ fn listed(call: &Call, state: &State) -> Answer {
     let versions = versions.filter(|version| {
         rule_type.is_none_or(|name| version.schema.content.rule_set.as_ref().is_some_and(|rules| rules.has_type(name)))
     });
+    let used_ids = call.registry().used_ids();
+    let versions = versions.filter(|version| check_not_replaced(&used_ids, version).is_ok());
     let (mut items, mut bytes) = (Vec::new(), 0);
     for version in call.page(versions).take(LIST_MAX) {
         let aliases = subjects.get(&version.subject).cloned().unwrap_or_default();
@@ -108,11 +111,16 @@ fn listed(call: &Call, state: &State) -> Answer {
     Ok(format!("[{}]", items.join(",")))
 }
 
-/// An id never changes its schema. So only a miss needs the leader, and a fallback: the subject may just have got this id
-/// in another context.
+/// Only an import changes the schema of an id, and the metadata tell of that. Otherwise only a miss needs the leader, and a
+/// fallback: the subject may just have got this id in another context.
 async fn known_or_fresh(call: &Call, find: fn(&Call, &State) -> Result<Version>) -> Result<Version> {
     let state = call.registry().state();
     let Ok(known) = find(call, &state) else { return call.look(|state| find(call, state)).await };
+    if check_not_replaced(&call.registry().used_ids(), &known).is_err() {
+        call.registry().catch_up().await?;
+        return find(call, &call.registry().state());
+    }
+
     let hint = call.hint(&state);
     if !state.falls_back(known.id, &hint) {
         return Ok(known);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::call::Call;
 use crate::registry::content::SchemaJson;
 use crate::registry::error::Result;
+use crate::registry::ids::check_not_replaced;
 use crate::registry::state::Version;
 use crate::registry::subject;
 use crate::schema::Format;
@@ -32,6 +33,8 @@ pub fn plain(call: &Call, version: &Version) -> SchemaJson {
 
 /// With the text that the parameter `format` asks for.
 pub async fn formatted(call: &Arc<Call>, version: Version) -> Result<SchemaJson> {
+    check_not_replaced(&call.registry().used_ids(), &version)?;
+
     let mut shown = plain(call, &version);
     if let (Format::Avro, Some(format @ "resolved"))
     | (Format::Protobuf, Some(format @ ("serialized" | "ignore_extensions"))) =

@@ -11,6 +11,7 @@ use super::{Answer, shape};
 use crate::api::subject_rights::READ;
 use crate::registry::content::{LATEST, SchemaJson};
 use crate::registry::error::{RegistryError, Result, code};
+use crate::registry::ids::check_not_replaced;
 use crate::registry::rules::{Change, Offer, Rules};
 use crate::registry::state::{Filter, State, Version};
 use crate::registry::subject::{self, ANY_CONTEXT};
@@ -118,6 +119,8 @@ pub async fn register(call: Arc<Call>) -> Answer {
     };
     let version =
         call.registry().state().version(&subject, number, Filter::All).filter(|found| found.id == id).cloned();
+    version.iter().try_for_each(|version| check_not_replaced(&call.registry().used_ids(), version))?;
+
     // Clients that know data contracts run the rules that the schema has inherited.
     let has_contract =
         |version: &Version| version.schema.content.metadata.is_some() || version.schema.content.rule_set.is_some();

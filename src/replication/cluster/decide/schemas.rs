@@ -11,7 +11,7 @@ use crate::types::topic_name::SCHEMAS_TOPIC;
 /// The ids must be of different contexts.
 pub fn use_ids(image: &MetadataImage, ids: &[UsedId], now_ms: i64) -> Decision<()> {
     let known = SchemaIds::of(image);
-    let current = ids.iter().filter(|used| !known.is_outdated(used));
+    let current = ids.iter().filter(|used| !known.is_outdated(used) && !known.is_taken(used));
     let mut records: Vec<_> = current.flat_map(|used| known.records_for(used)).collect();
     if !records.is_empty() {
         records.extend(known.records_for_clock(ids, now_ms));

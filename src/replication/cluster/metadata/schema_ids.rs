@@ -111,6 +111,12 @@ impl SchemaIds {
         self.entry(DELETED, context, id).is_some_and(|deleted| Some(deleted) == self.checksum(context, id))
     }
 
+    /// Whether the schema with this checksum was deleted, and its id stands for another one by now.
+    pub fn has_other_schema(&self, context: &str, id: i32, checksum: impl FnOnce() -> u32) -> bool {
+        let deleted = self.entry(DELETED, context, id);
+        deleted.is_some_and(|deleted| self.checksum(context, id) != Some(deleted) && checksum() == deleted)
+    }
+
     /// How often an import has given a used id to another schema.
     pub fn replacements(&self) -> u32 {
         self.number(REPLACEMENTS).unwrap_or(0)
@@ -170,6 +176,12 @@ impl SchemaIds {
     /// Whether the id was chosen by a node that did not know of the last restore yet.
     pub fn is_outdated(&self, used: &UsedId) -> bool {
         used.is_new && used.after_restore_offset < self.number::<i64>(RESTORE_OFFSET)
+    }
+
+    /// Whether a new id was chosen by a deposed leader, and its successor has given the id to another schema.
+    pub fn is_taken(&self, used: &UsedId) -> bool {
+        let stored = self.checksum(&used.context, used.id);
+        used.is_new && stored.is_some() && stored != used.checksums.get(&used.id).copied()
     }
 
     /// The highest id that can have been given before the last restore.
@@ -248,6 +260,14 @@ impl SchemaIds {
                         pages.entry(page_key(table, context, id)).or_insert_with_key(|key| self.page(key).collect());
                     page.insert(id, checksum);
                 }
+            }
+        }
+        // The deleted schema is back. If it is lost later, no other one may take its id.
+        for (&id, &checksum) in used.checksums.iter().filter(|(id, _)| !used.deleted.contains_key(id)) {
+            if self.entry(DELETED, context, id) == Some(checksum) {
+                let page =
+                    pages.entry(page_key(DELETED, context, id)).or_insert_with_key(|key| self.page(key).collect());
+                page.remove(&id);
             }
         }
         for (key, page) in pages {
