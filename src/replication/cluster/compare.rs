@@ -1,7 +1,7 @@
 //! A voter from a backup compares itself with the others, before its Raft starts ([`super::quorum::restored`]).
 //!
 //! If the others have a leader without this voter, that leader has all that was committed. Otherwise any of them may be the only one that has it, so this voter
-//! waits for all, and the longest log counts. It asks with messages that every version knows.
+//! waits for all, and the longest log counts. A voter of 0.2.0 does not tell whether it is from a backup too.
 
 use bytes::Bytes;
 use openraft::BasicNode;
@@ -16,9 +16,9 @@ use uuid::Uuid;
 use super::quorum::feed::{News, Pulled};
 use super::quorum::form::Formation;
 use super::quorum::raft::message::{self, Introduction, Message, Refusal, Request, Response, Standing};
-use super::quorum::raft::network::Network;
+use super::quorum::raft::network::{Network, TransportError};
 use super::quorum::raft::{LogId, MemberId};
-use super::quorum::restored::{self, Backup, Outcome, TERM_JUMP};
+use super::quorum::restored::{self, Backup, Outcome, RESTORE_TERM_JUMP, TERM_JUMP};
 use super::voter::{Start, Voter};
 use super::{ClusterError, Part};
 use crate::types::BrokerId;
@@ -51,6 +51,8 @@ struct Answer {
     term: u64,
     /// Whether it leads, and a majority follows it.
     leads: bool,
+    /// See [`Request::HasForgotten`].
+    has_forgotten: bool,
     voters: BTreeMap<BrokerId, String>,
 }
 
@@ -195,7 +197,15 @@ impl Comparison {
 
     fn own(&self) -> Answer {
         let (last, term, voters) = (self.backup.last, self.backup.term, self.backup.voters());
-        Answer { member: self.network.member, address: self.address(), last, term, leads: false, voters }
+        Answer {
+            member: self.network.member,
+            address: self.address(),
+            last,
+            term,
+            leads: false,
+            has_forgotten: true,
+            voters,
+        }
     }
 
     /// It says that it has a log, so that nobody begins a new quorum meanwhile.
@@ -282,7 +292,12 @@ impl Comparison {
             voters.iter().filter(|voter| present.contains_key(voter)).count() * 2 > voters.len()
         };
         let are_too_few = is_own && !self.backup.membership.get_joint_config().iter().all(can_elect);
-        let term = next_term.max(floor.leader_id.term + TERM_JUMP);
+
+        // Those that have compared themselves already have an empty log, or have raised their term for all.
+        let has_kept_log = |id: &&BrokerId| answers.get(id).is_some_and(|one| !one.has_forgotten && one.last.is_some());
+        let voters = &longest.unwrap_or(&own).voters;
+        let may_have_forgotten = 2 * voters.keys().filter(has_kept_log).count() < voters.len();
+        let term = next_term.max(floor.leader_id.term + if may_have_forgotten { RESTORE_TERM_JUMP } else { TERM_JUMP });
         Ok(Outcome { floor: Some(floor), term, voters: are_too_few.then_some(present), has_leader: false })
     }
 
@@ -364,6 +379,7 @@ impl Comparison {
                 contacts.said_goodbye(from.node_id, incarnation);
                 Response::Done
             }
+            Request::HasForgotten => Response::HasForgotten(true),
             Request::Clock => Response::Clock { wall_ms: contacts.wall_ms() },
             _ => Response::Refused(Refusal::OtherMember { member: *member }),
         }
@@ -401,6 +417,12 @@ async fn ask(network: &Network, node: BrokerId, address: &str, own: Introduction
     let address = network.address(node, address);
     let ask = |request| network.ask(node, &address, None, request);
     let met = ask(Request::Meet(own)).await.map_err(|error| error.to_string())?;
+    // Before the term, which rises when the comparison ends.
+    let has_forgotten = match ask(Request::HasForgotten).await {
+        Ok(answer) => matches!(answer, Response::HasForgotten(true)),
+        Err(TransportError::Refused { refusal: Refusal::Unreadable { .. }, .. }) => false,
+        Err(error) => return Err(error.to_string()),
+    };
     let pulled = ask(Request::Pull { after: NO_NEWS }).await.map_err(|error| error.to_string())?;
     // Last, so that a leader's log has all that it had committed when it said that it leads.
     let standing = ask(Request::Canvass).await.map_err(|error| error.to_string())?;
@@ -412,6 +434,7 @@ async fn ask(network: &Network, node: BrokerId, address: &str, own: Introduction
         last: standing.last_log_id,
         term: u64::try_from(pulled.leader_epoch).unwrap_or(0),
         leads: pulled.leader == Some(other.member.node_id),
+        has_forgotten,
         voters: pulled.voters,
         address: address.clone(),
     })

@@ -176,6 +176,7 @@ impl Voter {
         let proposer = Proposer {
             member,
             raft: raft.clone(),
+            store: store.clone(),
             majority: majority.clone(),
             publisher: publisher.clone(),
             bootstrap: bootstrap(&cluster_id, network.incarnation, features, elections.min_in_sync, users),
@@ -603,6 +604,7 @@ impl Voter {
                 Response::Broker(self.decide(request).await)
             }
             Request::Inheritance => Response::Inheritance(self.inheritance.clone()),
+            Request::HasForgotten => Response::HasForgotten(watch.has_forgotten()),
             Request::Clock => Response::Clock { wall_ms: contacts.wall_ms() },
             Request::Goodbye { incarnation } => {
                 contacts.said_goodbye(from.node_id, incarnation);

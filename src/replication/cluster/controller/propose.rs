@@ -26,9 +26,11 @@ use crate::cluster::quorum::feed::weight;
 use crate::cluster::quorum::inheritance::{self, Inheritance};
 use crate::cluster::quorum::majority::Majority;
 use crate::cluster::quorum::raft::{Applied, MemberId, Raft};
+use crate::cluster::quorum::storage::QuorumStorage;
 use crate::cluster::quorum::unproven::ClockWatch;
-use crate::cluster::quorum::versions;
+use crate::cluster::quorum::{restored, versions};
 use crate::metrics::sampled::Sampled;
+use crate::types::blocking::may_block;
 use crate::types::time::SharedClock;
 
 /// Decisions stop joining an entry when it holds about this many partitions and other records: an entry is kept in memory whole.
@@ -50,6 +52,7 @@ pub(crate) type Proposal =
 pub(crate) struct Proposer {
     pub member: MemberId,
     pub raft: Raft,
+    pub store: Arc<dyn QuorumStorage>,
     pub majority: Majority,
     pub publisher: Arc<Publisher>,
     /// The first records of a new cluster.
@@ -267,10 +270,22 @@ impl Proposer {
                 Err(not_leader(now.current_leader))
             }
             Ok(Ok(_)) => {
+                self.take_over_restore()?;
                 self.caught_up_in = Some(term);
                 Ok(())
             }
         }
+    }
+
+    /// Lets the next batch record a restore of which only the log tells.
+    fn take_over_restore(&mut self) -> Result<(), ClusterError> {
+        if may_block(|| restored::is_unrecorded(&*self.store))? {
+            let image = self.publisher.image();
+            self.restored_at = Some(image.offset());
+            self.forgotten_after = Some(image.offset());
+            self.resumed_at = image.owner().confirmed.is_some().then(|| image.offset());
+        }
+        Ok(())
     }
 
     async fn commit(&self, mut batch: Batch) {

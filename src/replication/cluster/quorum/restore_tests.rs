@@ -181,6 +181,69 @@ async fn a_restored_voter_does_not_wait_if_the_others_have_a_leader() {
     assert_eq!(quorum.topics().await, set(&["old", "newer"]));
 }
 
+/// Returns whether the metadata tell of a restore, if the first leader dies as soon as the others have its log.
+async fn outlasts_first_leader(quorum: &Quorum, first: BrokerId) -> bool {
+    for node in quorum.ids.clone() {
+        quorum.up(node).await;
+    }
+    let has_log = |node: &BrokerId| {
+        let store = Arc::clone(&quorum.directories.lock()[node].1);
+        let backup = super::restored::Backup::read(&*store).unwrap();
+        backup.last.is_some_and(|last| last.leader_id.term > super::restored::TERM_JUMP)
+    };
+    let copied = async {
+        while !quorum.ids.iter().all(has_log) {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(PATIENCE, copied).await.unwrap();
+    assert!(!quorum.node(first).image().was_restored_after(-1), "too late for this test");
+
+    quorum.down(first).await;
+    quorum.make("new").await;
+    quorum.agree().await.was_restored_after(-1)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_is_recorded_although_the_voter_with_the_newest_backup_dies() {
+    for are_others_empty in [false, true] {
+        let quorum = with_topic(Quorum::new(3, 1)).await;
+        let older = [1, 3].map(|node| (node, quorum.back_up(node)));
+        quorum.make("newer").await;
+        quorum.restore(2, &quorum.back_up(2)).await;
+        for (node, saved) in &older {
+            quorum.restore(*node, saved).await;
+            if are_others_empty {
+                quorum.empty(*node);
+            }
+        }
+        assert!(outlasts_first_leader(&quorum, 2).await, "empty: {are_others_empty}");
+    }
+}
+
+/// Voter 2 cannot know what the others have committed without it.
+#[tokio::test(start_paused = true)]
+async fn it_is_a_restore_if_most_voters_come_from_backups_although_another_has_more() {
+    for (restored, is_restore) in [(&[1][..], false), (&[1, 3], true)] {
+        let quorum = with_topic(Quorum::new(3, 1)).await;
+        let older: Vec<_> = restored.iter().map(|node| (*node, quorum.back_up(*node))).collect();
+        quorum.make("newer").await;
+        for node in [2, 1, 3] {
+            quorum.down(node).await;
+        }
+        for (node, saved) in &older {
+            quorum.restore(*node, saved).await;
+        }
+
+        for node in [1, 2, 3] {
+            quorum.up(node).await;
+        }
+        quorum.all_join().await;
+        quorum.make("new").await;
+        assert_eq!(quorum.agree().await.was_restored_after(-1), is_restore, "{restored:?}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn one_backup_and_empty_folders_are_a_cluster() {
     let quorum = with_topic(Quorum::new(3, 1)).await;

@@ -29,6 +29,10 @@ const READ_BYTES: usize = 4 * 1024 * 1024;
 /// Nobody knows the terms between a backup and the failure. The new term must be higher, or a node that was left out could win an election with its old log.
 pub(crate) const TERM_JUMP: u64 = 1000;
 
+/// The jump if most voters have lost their logs. Then even the longest log may lack committed entries. Each copy of
+/// the log shows the restore by this jump. Elections that fail would take weeks to add as many terms.
+pub(crate) const RESTORE_TERM_JUMP: u64 = 1_000_000;
+
 fn failed(error: impl Display) -> ClusterError {
     ClusterError::Start(error.to_string())
 }
@@ -163,6 +167,33 @@ pub(crate) fn conclude(
     }
     writes.push(QuorumWrite::Slot(QuorumSlot::Restored, encode(&floor).map_err(failed)?));
     store.write(writes, Durability::Synced).map_err(failed)
+}
+
+/// For a new leader: whether its log has a [`RESTORE_TERM_JUMP`], and no command after it. That is all that it may know of
+/// the restore: it may have kept its folder, or the first leader may have died too early.
+pub(crate) fn is_unrecorded(store: &dyn QuorumStorage) -> Result<bool, ClusterError> {
+    let Some((last_index, _)) = store.last_entry().map_err(failed)? else { return Ok(false) };
+    let is_jump = |before: LogId, after: Option<LogId>| {
+        after.is_some_and(|after| after.leader_id.term >= before.leader_id.term + RESTORE_TERM_JUMP)
+    };
+
+    let mut later = None;
+    for index in (0..=last_index).rev() {
+        let Some((_, bytes)) = store.entries(index, index + 1, READ_BYTES).map_err(failed)?.pop() else {
+            let Some(purged) = store.slot(QuorumSlot::Purged).map_err(failed)? else { break };
+            return Ok(is_jump(decode("the last purged entry", &purged).map_err(failed)?, later));
+        };
+
+        let entry: Entry = decode("a log entry", &bytes).map_err(failed)?;
+        if is_jump(entry.log_id, later) {
+            return Ok(true);
+        }
+        if matches!(entry.payload, EntryPayload::Normal(_)) {
+            break;
+        }
+        later = Some(entry.log_id);
+    }
+    Ok(false)
 }
 
 /// Whether the leader would replace entries that this node has applied. Raft never does that. It happens when the quorum went on from backups without this node.

@@ -102,6 +102,8 @@ pub enum Request {
     Clock,
     /// What a voter has of Kafka's metadata, from the first leader. An older node cannot read this, and has none.
     Inheritance,
+    /// Whether a voter is from a backup or went back in time, and has not compared its log with the others yet.
+    HasForgotten,
 }
 
 impl Request {
@@ -112,6 +114,7 @@ impl Request {
             Self::InstallSnapshot(piece) if piece.offset == 0 => version_of_snapshot(&piece.data),
             Self::Broker(request) => request.since(),
             Self::Inheritance => 6,
+            Self::HasForgotten => 7,
             Self::InstallSnapshot(_)
             | Self::Vote(_)
             | Self::Canvass
@@ -143,6 +146,7 @@ pub enum Response {
     Inheritance(Option<Arc<Inheritance>>),
     /// A granted vote, from a voter whose disk may have gone back.
     UnprovenVote(VoteResponse<MemberId>),
+    HasForgotten(bool),
 }
 
 /// How a voter stands before an election.
@@ -221,6 +225,7 @@ impl Response {
             Self::Clock { .. } => "Clock",
             Self::Inheritance(_) => "Inheritance",
             Self::UnprovenVote(_) => "UnprovenVote",
+            Self::HasForgotten(_) => "HasForgotten",
         }
     }
 }
