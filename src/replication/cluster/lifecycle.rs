@@ -84,7 +84,12 @@ impl Voter {
     async fn decide_inline(&self, request: BrokerRequest) -> BrokerAnswer {
         let decided = match request {
             BrokerRequest::Register(broker) => {
-                self.register(broker, |_| (Lacks::default(), None)).await.map(registered)
+                let id = broker.id;
+                let compare = move |image: &MetadataImage| {
+                    let restored = rewinds::of_restore(image, id);
+                    (Lacks { records: restored.is_some(), ..Lacks::default() }, restored)
+                };
+                self.register(broker, compare).await.map(registered)
             }
             BrokerRequest::RegisterUnreliable(broker) => {
                 let lacks = Lacks { records: true, ..Lacks::default() };
@@ -215,10 +220,9 @@ impl Voter {
             let rewind = rewind.max(witnessed).max(rewinds::of_directories(image, id, &directories));
             let mut lacks = losses::compare(image, id, incarnation, &directories);
 
-            // A restored ISR says nothing about today's logs, so they must be compared.
-            let is_restored = image.broker(id).is_some_and(|before| image.was_restored_after(before.epoch));
-            lacks.records |= is_restored;
-            (lacks, rewind.max(is_restored.then_some(Rewind::Whole)).filter(|_| !is_repeated))
+            let restored = rewinds::of_restore(image, id);
+            lacks.records |= restored.is_some();
+            (lacks, rewind.max(restored).filter(|_| !is_repeated))
         };
 
         Ok(match self.register(broker, compare).await? {
@@ -274,7 +278,8 @@ impl Voter {
             }
             let is_dead = |other: &&Arc<BrokerState>| {
                 let is_this = other.incarnation_id == self.incarnation_id();
-                !other.fenced && !is_this && !self.contacts().has_pulse(other.id, other.incarnation_id)
+                let is_silent = !is_this && !self.contacts().has_pulse(other.id, other.incarnation_id);
+                !other.fenced && (is_silent || image.was_restored_after(other.epoch))
             };
             let (before, others): (Vec<_>, Vec<_>) = image.brokers().partition(|other| other.id == leaving);
             let mut dead: Vec<&Arc<BrokerState>> = others.into_iter().filter(is_dead).collect();
@@ -300,7 +305,7 @@ impl Voter {
     async fn hear(&self, heartbeat: Heartbeat) -> Result<BrokerAnswer, ClusterError> {
         let Heartbeat { id, epoch, offset, .. } = heartbeat;
         let decide = move |image: &MetadataImage| {
-            let is_fenced = match brokers::check_epoch(image, id, epoch) {
+            let is_fenced = match brokers::check_heartbeat(image, id, epoch) {
                 Ok(()) => image.broker(id).is_none_or(|broker| broker.fenced),
                 Err(error) => return Decision::unchanged(Err(error)),
             };

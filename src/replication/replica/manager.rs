@@ -358,9 +358,12 @@ impl ReplicaManager {
 
     /// Whether the image has the registration of this process. An earlier process may have led partitions. Its leader epochs must not go on, because this process may
     /// lack records of them (after a power failure) and would give their offsets to others.
+    /// A registration from before a restore does not count: one record in a new epoch would let a short log win the comparison.
     pub fn may_lead(&self, image: &MetadataImage) -> bool {
         let registered = image.broker(self.options.broker_id);
-        registered.is_some_and(|broker| broker.incarnation_id == self.options.incarnation_id)
+        registered.is_some_and(|broker| {
+            broker.incarnation_id == self.options.incarnation_id && !image.was_restored_after(broker.epoch)
+        })
     }
 
     fn without_old_leader(&self, image: &MetadataImage, state: &PartitionState) -> PartitionState {

@@ -29,6 +29,20 @@ pub fn check_epoch(image: &MetadataImage, id: BrokerId, epoch: i64) -> Result<()
     }
 }
 
+/// As [`check_epoch`]. A broker that has kept running through a restore must register again: it may have been frozen or
+/// cut off, and the restored ISRs do not show what it has missed.
+///
+/// # Errors
+/// `StaleBrokerEpoch`.
+pub fn check_heartbeat(image: &MetadataImage, id: BrokerId, epoch: i64) -> Result<(), ApiError> {
+    check_epoch(image, id, epoch)?;
+    if image.was_restored_after(epoch) {
+        let message = "the controllers were restored from backups since this broker has registered";
+        return Err(ApiError::new(ResponseError::StaleBrokerEpoch, message));
+    }
+    Ok(())
+}
+
 /// What the quorum's leader knows of a broker that registers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Newcomer {

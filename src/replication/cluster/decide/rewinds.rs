@@ -98,6 +98,11 @@ pub fn of_directories(image: &MetadataImage, id: BrokerId, found: &[FoundDirecto
     lacks_one.then_some(Rewind::LostDirectory)
 }
 
+/// A restored ISR says nothing about today's logs, so they must be compared. Call it when the broker registers.
+pub fn of_restore(image: &MetadataImage, id: BrokerId) -> Option<Rewind> {
+    image.broker(id).is_some_and(|before| image.was_restored_after(before.epoch)).then_some(Rewind::Whole)
+}
+
 /// The records that follow those of a broker's registration: its partitions that no other broker has whole.
 pub fn after_registration(image: &MetadataImage, records: &[Record], id: BrokerId, rewind: Rewind) -> Vec<Record> {
     let is_consistent = rewind != Rewind::Partial && image.is_only_broker(id);
