@@ -30,7 +30,8 @@ const LOGGED_EVERY: Duration = Duration::from_secs(60);
 const SENT_WRITERS: usize = 8;
 
 pub(crate) const FORK_ADVICE: &str = "This node keeps its folders, which may have the only copy of acknowledged records. \
-    Copy them to a safe place. `ottla dump-log --print-data-log --files FILE` prints each file in records/. To go on with \
+    Copy them to a safe place. `ottla dump-log --print-data-log --files FILE` prints each file in records/. After a restore \
+    from backups, a broker that is no controller only needs another start. Otherwise, to go on with \
     the controllers' history, start this node with empty folders. Or keep its replicas: delete only \
     .quorum.id if it is no controller, or only quorum/ if it had no vote. For more, see 'Two histories' in docs/backups.md";
 
