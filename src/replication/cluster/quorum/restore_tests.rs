@@ -181,6 +181,10 @@ async fn a_restored_voter_does_not_wait_if_the_others_have_a_leader() {
     assert_eq!(quorum.topics().await, set(&["old", "newer"]));
 }
 
+fn tells_of_restore(image: &MetadataImage) -> bool {
+    metadata::schema_ids::SchemaIds::of(image).restore_offset().is_some()
+}
+
 /// Returns whether the metadata tell of a restore, if the first leader dies as soon as the others have its log.
 async fn outlasts_first_leader(quorum: &Quorum, first: BrokerId) -> bool {
     for node in quorum.ids.clone() {
@@ -197,11 +201,11 @@ async fn outlasts_first_leader(quorum: &Quorum, first: BrokerId) -> bool {
         }
     };
     timeout(PATIENCE, copied).await.unwrap();
-    assert!(!quorum.node(first).image().was_restored_after(-1), "too late for this test");
+    assert!(!tells_of_restore(&quorum.node(first).image()), "too late for this test");
 
     quorum.down(first).await;
     quorum.make("new").await;
-    quorum.agree().await.was_restored_after(-1)
+    tells_of_restore(&*quorum.agree().await)
 }
 
 #[tokio::test(start_paused = true)]
@@ -240,7 +244,7 @@ async fn it_is_a_restore_if_most_voters_come_from_backups_although_another_has_m
         }
         quorum.all_join().await;
         quorum.make("new").await;
-        assert_eq!(quorum.agree().await.was_restored_after(-1), is_restore, "{restored:?}");
+        assert_eq!(tells_of_restore(&*quorum.agree().await), is_restore, "{restored:?}");
     }
 }
 
