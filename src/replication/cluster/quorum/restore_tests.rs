@@ -185,25 +185,27 @@ fn tells_of_restore(image: &MetadataImage) -> bool {
     metadata::schema_ids::SchemaIds::of(image).restore_offset().is_some()
 }
 
-/// Returns whether the metadata tell of a restore, if the first leader dies as soon as the others have its log.
+/// Returns whether the metadata tell of a restore, if the first leader dies as soon as another voter has its log.
 async fn outlasts_first_leader(quorum: &Quorum, first: BrokerId) -> bool {
+    // Otherwise the leader's first command follows in the same instant.
+    quorum.noise(0, 40);
     for node in quorum.ids.clone() {
         quorum.up(node).await;
     }
-    let has_log = |node: &BrokerId| {
-        let store = Arc::clone(&quorum.directories.lock()[node].1);
-        let backup = super::restored::Backup::read(&*store).unwrap();
-        backup.last.is_some_and(|last| last.leader_id.term > super::restored::TERM_JUMP)
-    };
+
+    let others = || quorum.ids.iter().filter(|node| **node != first);
+    let stored = |node: &BrokerId| super::restored::Backup::read(&*quorum.directories.lock()[node].1).unwrap();
+    let has_log = |node| stored(node).last.is_some_and(|last| last.leader_id.term > super::restored::TERM_JUMP);
     let copied = async {
-        while !quorum.ids.iter().all(has_log) {
+        while !others().any(has_log) {
             sleep(Duration::from_millis(1)).await;
         }
     };
     timeout(PATIENCE, copied).await.unwrap();
-    assert!(!tells_of_restore(&quorum.node(first).image()), "too late for this test");
-
+    quorum.isolate(first);
+    assert!(!others().any(|node| tells_of_restore(&stored(node).image)), "too late for this test");
     quorum.down(first).await;
+
     quorum.make("new").await;
     tells_of_restore(&*quorum.agree().await)
 }
