@@ -16,6 +16,17 @@ def leader_epoch(node: Node) -> int:
         return int(connection.receive("Metadata", 7, 60)["Topics"][0]["Partitions"][0]["LeaderEpoch"])
 
 
+def restore_metadata(cluster: Cluster, restored: list[Node]) -> None:
+    """These nodes keep their records. All others must be down. Then all start, the last one first."""
+    for node in restored:
+        node.kill()
+        shutil.rmtree(log_dirs(node)[0] / "quorum")
+        (node.folder / "backup" / "quorum").rename(log_dirs(node)[0] / "quorum")
+    for node in reversed(cluster.nodes.values()):
+        node.start()
+    cluster.until_ready()
+
+
 def test_no_leader_epoch_comes_again_if_a_backup_is_restored_twice_without_one_replica() -> None:
     with Cluster(voters=1, outside=2) as cluster:
         controller, holder, gone = cluster.nodes.values()
@@ -50,13 +61,7 @@ def test_a_restored_isr_elects_no_replica_that_is_behind_on_a_voter() -> None:
         assert behind.stop() == 0
         write(first, "records", "after")
 
-        for node in nodes:
-            node.kill()
-            shutil.rmtree(log_dirs(node)[0] / "quorum")
-            (node.folder / "backup" / "quorum").rename(log_dirs(node)[0] / "quorum")
-        for node in reversed(nodes):
-            node.start()
-        cluster.until_ready()
+        restore_metadata(cluster, nodes)
         eventually("both are in sync", lambda: in_sync(first, "records") == [2])
         assert read(first, "records", "after") == RECORDS
 
@@ -64,7 +69,7 @@ def test_a_restored_isr_elects_no_replica_that_is_behind_on_a_voter() -> None:
 def test_an_outdated_voter_does_not_lead_from_its_old_isr_when_the_others_are_restored() -> None:
     """It has newer metadata than their backups, but not the newest."""
     with Cluster(voters=3) as cluster:
-        first, second, behind = nodes = list(cluster.nodes.values())
+        first, second, behind = cluster.nodes.values()
         for node in (first, second):
             store(node, "backup", str(node.folder / "backup"))
         create(first, "records", "3:2", "--config", "min.insync.replicas=1")
@@ -72,13 +77,7 @@ def test_an_outdated_voter_does_not_lead_from_its_old_isr_when_the_others_are_re
         behind.kill()
         write(first, "records", "after")
 
-        for node in (first, second):
-            node.kill()
-            shutil.rmtree(log_dirs(node)[0] / "quorum")
-            (node.folder / "backup" / "quorum").rename(log_dirs(node)[0] / "quorum")
-        for node in reversed(nodes):
-            node.start()
-        cluster.until_ready()
+        restore_metadata(cluster, [first, second])
         eventually("both are in sync", lambda: in_sync(first, "records") == [2])
         assert read(first, "records", "after") == RECORDS
 
