@@ -1,5 +1,6 @@
 //! The part of a voter: Raft with its log and its state machine, and what decides when it asks to be elected and who its members are.
 
+mod broker_requests;
 mod confirmation;
 
 use bytes::Bytes;
