@@ -54,9 +54,13 @@ impl Rules {
     }
 }
 
-/// An empty batch has no timestamp either, but nothing that must be kept.
-fn lacks_timestamps(run: &RunInfo) -> bool {
-    run.max_timestamp_ms < 0 && run.length_bytes > RECORD_BATCH_HEADER_BYTES as u64
+/// The store may have joined a run with one that was counted before. Then its share is estimated by the offsets.
+fn bytes_from(run: &RunInfo, offset: i64) -> u64 {
+    let count_from = |first: i64| u64::try_from(run.last_offset + 1 - first).unwrap_or(0);
+    if offset <= run.base_offset {
+        return run.length_bytes;
+    }
+    run.length_bytes.saturating_mul(count_from(offset)).div_ceil(count_from(run.base_offset).max(1))
 }
 
 /// Follows a log while it grows. It looks at each run only twice, however often [`Dirt::update`] is called.
@@ -153,10 +157,7 @@ impl Dirt {
     }
 
     fn see(&mut self, run: &RunInfo) {
-        // The store may have joined this run with one that was counted before.
-        if run.base_offset >= self.seen_end {
-            self.head_bytes += run.length_bytes;
-        }
+        self.head_bytes += bytes_from(run, self.seen_end);
         self.seen_end = self.seen_end.max(run.last_offset + 1);
     }
 
@@ -176,10 +177,9 @@ impl Dirt {
         if !self.allows(run, stable_offset, now_ms) {
             return false;
         }
-        if run.base_offset >= self.cleanable_end {
-            self.head_bytes = self.head_bytes.saturating_sub(run.length_bytes);
-            self.cleanable_bytes += run.length_bytes;
-        }
+        let new_bytes = bytes_from(run, self.cleanable_end);
+        self.head_bytes = self.head_bytes.saturating_sub(new_bytes);
+        self.cleanable_bytes += new_bytes;
         if run.max_timestamp_ms > 0 {
             self.oldest_ms =
                 Some(self.oldest_ms.map_or(run.max_timestamp_ms, |oldest| oldest.min(run.max_timestamp_ms)));

@@ -205,7 +205,7 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
             let runs = self.read(at, cleanable_end).await?;
             let Some(last) = runs.last() else { break };
             for run in &runs {
-                let full_at = self.note_keys_of(run, newest, &mut markers).await;
+                let full_at = self.note_keys_of(run, at, newest, &mut markers).await;
                 if let Some(full_at) = full_at.map_err(|error| self.damaged(&run.info, &error))? {
                     return Ok(full_at);
                 }
@@ -215,14 +215,16 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
         Ok(cleanable_end)
     }
 
-    /// Returns the offset of the first record whose key has no room.
+    /// Returns the offset of the first record whose key has no room. The store may have joined the run with batches
+    /// below `from_offset`. The markers have passed those, and would take the aborted ones for committed.
     async fn note_keys_of(
         &self,
         run: &Run,
+        from_offset: i64,
         newest: &mut KeyMap,
         markers: &mut Markers,
     ) -> Result<Option<i64>, BatchError> {
-        let wanted = self.order.clean_end..self.order.cleanable_end;
+        let wanted = from_offset..self.order.cleanable_end;
         for batch in live_batches(run) {
             let (batch, _) = batch?;
             if batch.header.last_offset() < wanted.start || batch.header.base_offset >= wanted.end {

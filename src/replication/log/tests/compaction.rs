@@ -131,6 +131,42 @@ async fn committed_records_stay_if_the_store_joins_runs_twice_during_a_pass() {
     }
 }
 
+#[tokio::test]
+async fn an_aborted_value_replaces_nothing_if_the_store_joins_runs_between_two_reads() {
+    for moment in 0..3 {
+        let Fixture { log, .. } = fixture();
+        produce(&log, 7, 0, 0);
+        end(&log, 7, 1, true);
+        produce(&log, 7, 1, 0);
+        end(&log, 7, 2, false);
+        (0..2).for_each(|_| append_large(&log));
+
+        let reads = std::cell::Cell::new(0);
+        let go_on = async |_| {
+            if reads.replace(reads.get() + 1) == moment {
+                join_runs(&log, log.end_offset()).await;
+            }
+            true
+        };
+        compact(&log, &order(&log), &Budget::new(1 << 30), go_on).await.expect("compacted");
+        assert_eq!(records_at(&log, 0).await, 1, "moment {moment}");
+    }
+}
+
+#[tokio::test]
+async fn a_record_is_dirty_although_the_store_has_joined_it_with_clean_ones() {
+    let Fixture { log, .. } = fixture();
+    append_plain(&log);
+    let clean_end = run(&log, order(&log)).await.expect("compacted");
+    append_plain(&log);
+    join_runs(&log, log.end_offset()).await;
+
+    let rules = Rules { min_lag_ms: 0, max_lag_ms: i64::MAX, head_bytes: 0, head_ms: 0, min_ratio: 0.0 };
+    let mut dirt = Dirt::new(clean_end, rules);
+    dirt.update(&log, log.end_offset(), rules, 10_000).await.expect("listed");
+    assert!(dirt.is_due(log.size_bytes(), 10_000));
+}
+
 /// A record with a key of its own, after which a read ends.
 fn append_large(log: &Arc<PartitionLog>) {
     let mut batch = BatchBuilder::default();
