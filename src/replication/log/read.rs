@@ -354,7 +354,9 @@ async fn whole_run(
         max_bytes: 1,
         most_bytes: usize::MAX,
     };
-    let runs = match place.store.read_cached(&request) {
+    // The store may have joined runs on the disk that are still apart in memory.
+    let is_whole = |runs: &Vec<Run>| runs.first().is_none_or(|first| first.info.last_offset >= run.last_offset);
+    let runs = match place.store.read_cached(&request).filter(is_whole) {
         Some(runs) => runs,
         None => place.store.read(request).await?,
     };
