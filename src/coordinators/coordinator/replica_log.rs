@@ -334,7 +334,8 @@ async fn load_chunk(
 
 /// The intact batches of the damaged run with the first of these offsets. After compaction, it may have all groups.
 async fn load_remains(partition: &Partition, offsets: Range<i64>) -> Result<LoadChunk, LogError> {
-    let patch = partition.log().begin_patch(offsets.clone(), 1).await?;
+    let mut patch = partition.log().begin_patch(offsets.clone(), 1).await?;
+    patch.skip_to(offsets.start);
     let run_end = patch.offsets.end;
     let (batches, _) = patch.offer(partition.log())?;
 

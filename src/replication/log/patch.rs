@@ -281,6 +281,11 @@ impl Patch {
         is_intact
     }
 
+    /// For an offer: leaves out the batches below this offset. A patch has the whole of a damaged run.
+    pub fn skip_to(&mut self, offset: i64) {
+        self.offsets.start = self.offsets.start.max(offset);
+    }
+
     /// For an offer: leaves out the batches from which compaction has removed records.
     pub fn keep_only_complete_batches(&mut self) {
         self.batches.retain(|_, batch| !batch.lacks_records());

@@ -118,6 +118,8 @@ pub async fn restore_commit_markers(log: &PartitionLog, mended_from: i64, evicte
 /// Finds committed transactions whose marker is lost. No row says where it was. A follower would take their records for a
 /// part of the producer's next transaction, which may be aborted, or for one that never ends.
 struct Commits {
+    /// A run may go on behind it, with transactions that `uncommitted` does not know.
+    end_offset: i64,
     /// For each producer, the offsets of its aborted transactions with their markers, and of its open one. In order.
     uncommitted: HashMap<i64, Vec<Range<i64>>>,
     /// The producers with committed records and no marker so far, and the offset after these records.
@@ -145,7 +147,7 @@ impl Commits {
         for (producer_id, first_offset) in open {
             uncommitted.entry(producer_id).or_default().push(first_offset..i64::MAX);
         }
-        Ok(Self { uncommitted, unended: HashMap::new(), wanted: Vec::new(), lost: Vec::new() })
+        Ok(Self { end_offset, uncommitted, unended: HashMap::new(), wanted: Vec::new(), lost: Vec::new() })
     }
 
     /// Takes the next part of the log, and its offsets that a lost marker may have had.
@@ -153,8 +155,8 @@ impl Commits {
         for header in patch.batches().map(|batch| &batch.header) {
             // Only its record makes a batch a marker.
             let is_emptied_marker = header.attributes.is_control() && header.record_count == 0;
-            if header.attributes.is_transactional() && !is_emptied_marker && header.last_offset() >= patch.offsets.start
-            {
+            let is_wanted = header.last_offset() >= patch.offsets.start && header.base_offset < self.end_offset;
+            if header.attributes.is_transactional() && !is_emptied_marker && is_wanted {
                 self.take(header);
             }
         }

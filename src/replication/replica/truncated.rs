@@ -298,7 +298,8 @@ pub(super) async fn write(log: &PartitionLog, mut offsets: Range<i64>, path: &Pa
 
 /// What can be read of the first run with these offsets.
 async fn intact_batches(log: &PartitionLog, offsets: Range<i64>) -> Result<Records, LogError> {
-    let patch = log.begin_patch(offsets, 1).await?;
+    let mut patch = log.begin_patch(offsets.clone(), 1).await?;
+    patch.skip_to(offsets.start);
     let end_offset = patch.offsets.end;
     let mut pieces = patch.unplaced.clone();
     pieces.extend(patch.offer(log)?.0);
