@@ -223,8 +223,12 @@ pub(crate) fn retention_deletes_no_more_while_the_start_moves(subject: &mut dyn 
     let store = subject.store();
     let local_id = create(&*store, 0);
     (0..400).for_each(|offset| append(&*store, local_id, offset, 1));
-    let retention =
-        Retention { older_than_ms: None, keep_bytes: Some(store.size_bytes(local_id) / 4), end_offset: 400 };
+    let retention = Retention {
+        older_than_ms: None,
+        keep_bytes: Some(store.size_bytes(local_id) / 4),
+        end_offset: 400,
+        untimed_end_offset: 0,
+    };
 
     std::thread::scope(|scope| {
         let deleter = scope.spawn(|| {
@@ -588,7 +592,12 @@ pub(crate) fn retention_says_where_to_start(subject: &mut dyn Subject) {
         let append = Append { max_timestamp_ms: timestamp, ..append_of(id, i as i64 * 10, 10, 100) };
         write(&*subject.store(), Write::Append(append)).expect("append");
     }
-    let by = |older_than_ms, keep_bytes, end_offset| Retention { older_than_ms, keep_bytes, end_offset };
+    let by = |older_than_ms, keep_bytes, end_offset| Retention {
+        older_than_ms,
+        keep_bytes,
+        end_offset,
+        untimed_end_offset: 40,
+    };
     for _ in 0..2 {
         let store = subject.store();
         let start = |retention| block_on(store.retained_from(id, retention)).expect("a start");
@@ -596,7 +605,8 @@ pub(crate) fn retention_says_where_to_start(subject: &mut dyn Subject) {
         assert_eq!(start(by(Some(10), None, 60)), 0);
         assert_eq!(start(by(Some(11), None, 60)), 10);
         assert_eq!(start(by(Some(30), None, 60)), 10);
-        assert_eq!(start(by(Some(31), None, 60)), 30);
+        assert_eq!(start(by(Some(31), None, 60)), 40);
+        assert_eq!(start(Retention { untimed_end_offset: 39, ..by(Some(1000), None, 60) }), 30);
         assert_eq!(start(by(Some(41), None, 60)), 50);
         assert_eq!(start(by(Some(1000), None, 60)), 60);
         assert_eq!(start(by(Some(1000), None, 59)), 50);

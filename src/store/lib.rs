@@ -255,6 +255,13 @@ pub struct RunInfo {
     pub length_bytes: u64,
 }
 
+impl RunInfo {
+    /// Whether it has records, and none has a timestamp.
+    pub fn lacks_timestamps(&self) -> bool {
+        self.max_timestamp_ms < 0 && self.length_bytes > types::limits::RECORD_BATCH_HEADER_BYTES as u64
+    }
+}
+
 /// A run with its record batches.
 #[derive(Clone, Debug)]
 pub struct Run {
@@ -307,11 +314,13 @@ pub struct Retention {
     pub keep_bytes: Option<u64>,
     /// Runs must end below this offset.
     pub end_offset: i64,
+    /// Runs whose records have no timestamp count as old if they end below this offset.
+    pub untimed_end_offset: i64,
 }
 
 impl Retention {
     /// Returns the new log start offset. Goes over the runs from the first live one on; each comes with the number of bytes that are left without it. A run
-    /// whose records have no timestamp is deleted together with the runs after it.
+    /// that compaction has emptied is deleted together with the runs after it.
     pub(crate) fn start<E>(
         &self,
         log_start_offset: i64,
@@ -320,10 +329,13 @@ impl Retention {
         let mut start = log_start_offset;
         for run in runs {
             let (info, left_bytes) = run?;
-            let has_time = info.max_timestamp_ms >= 0;
-            let is_old = self.older_than_ms.is_some_and(|limit_ms| has_time && info.max_timestamp_ms < limit_ms);
+            let is_old = self.older_than_ms.is_some_and(|limit_ms| match info.max_timestamp_ms {
+                ..0 => info.lacks_timestamps() && info.last_offset < self.untimed_end_offset,
+                timestamp_ms => timestamp_ms < limit_ms,
+            });
+            let is_emptied = info.max_timestamp_ms < 0 && !info.lacks_timestamps();
             let is_too_much = self.keep_bytes.is_some_and(|keep_bytes| left_bytes >= keep_bytes);
-            if info.last_offset >= self.end_offset || !(is_old || is_too_much || !has_time) {
+            if info.last_offset >= self.end_offset || !(is_old || is_too_much || is_emptied) {
                 break;
             }
             if is_old || is_too_much {

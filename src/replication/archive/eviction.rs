@@ -80,7 +80,8 @@ async fn evict(archiver: &Archiver, partition: &Partition, start_offset: i64) ->
         return Ok(());
     }
 
-    let retention = Retention { older_than_ms, keep_bytes, end_offset: i64::MAX };
+    // Records without a timestamp leave the disk as soon as the bucket has them.
+    let retention = Retention { older_than_ms, keep_bytes, end_offset: i64::MAX, untimed_end_offset: i64::MAX };
     loop {
         partition.evict_below(partition.eviction_target(retention).await?).await?;
 

@@ -508,7 +508,12 @@ async fn retention_by_size_does_not_count_truncated_records() {
     log.truncate(11).await.expect("truncated");
 
     let log = reopened(store).log;
-    let retention = Retention { older_than_ms: None, keep_bytes: Some(5 * batch_bytes), end_offset: i64::MAX };
+    let retention = Retention {
+        older_than_ms: None,
+        keep_bytes: Some(5 * batch_bytes),
+        end_offset: i64::MAX,
+        untimed_end_offset: 0,
+    };
     assert_eq!(log.retain(retention, Reason::Retention).await, Ok(Some(5)), "five batches, and the truncated run");
 
     (0..5).for_each(|_| append_plain(&log));

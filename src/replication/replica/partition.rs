@@ -17,6 +17,7 @@ mod listeners;
 mod lost_tail;
 mod recovery;
 mod replication;
+mod retention;
 pub mod retries;
 mod rewinds;
 mod space;
@@ -42,7 +43,6 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use super::arrivals::Arrival;
-use super::clock_jumps::RetentionTime;
 use super::cut_off::SILENCE;
 use super::followers::AbsentBrokers;
 use super::followers::Followers;
@@ -61,7 +61,7 @@ use crate::log::removal::Reason;
 use crate::log::unstable::Unstable;
 use crate::log::{Appended, LogError, LogListener, PartitionLog};
 use crate::metrics::TopicMetrics;
-use crate::store::{Durability, LogStore, PartitionRow, Retention, StoreError};
+use crate::store::{Durability, LogStore, PartitionRow, StoreError};
 use crate::types::budget::Reservation;
 use crate::types::lease::Lease;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
@@ -730,23 +730,5 @@ impl Partition {
             LogError::Store(StoreError::ReadOnly { .. }) => self.pending_changes.lost.add(self.id()),
             _ => {}
         }
-    }
-
-    /// Removes records after the topic's retention (`cleanup.policy=delete`). Returns the new log start offset if it
-    /// has moved.
-    pub async fn retain(&self, time: &RetentionTime) -> Result<Option<i64>, ReplicaError> {
-        let config = self.config();
-        if !config.cleanup_delete || self.is_tiered() || self.gone.load(Ordering::Acquire) {
-            return Ok(None);
-        }
-        let retention = Retention {
-            older_than_ms: (config.retention_ms >= 0).then(|| time.expired_before_ms(config.retention_ms)),
-            keep_bytes: u64::try_from(config.retention_bytes).ok(),
-            end_offset: self.high_watermark(),
-        };
-        if retention.older_than_ms.is_none() && retention.keep_bytes.is_none() {
-            return Ok(None);
-        }
-        Ok(self.log.retain(retention, Reason::Retention).await?)
     }
 }

@@ -49,6 +49,12 @@ pub const LACKS_MARKERS: &[u8] = b"lacks-markers";
 pub const LACKS_TOMBSTONES: &[u8] = b"lacks-tombstones";
 /// Set beside it once the log has taken over the compaction of one other replica.
 pub const COMPARED_ONCE: &[u8] = b"compared-once";
+/// Records without a timestamp below this offset are older than [`UNTIMED_SEEN_AT`] (`partition/retention.rs`).
+pub const UNTIMED_END: &[u8] = b"untimed-end";
+/// Set beside it, in milliseconds since 1970.
+pub const UNTIMED_SEEN_AT: &[u8] = b"untimed-seen-at";
+/// Set beside it: the leader epoch of the last of these records.
+pub const UNTIMED_EPOCH: &[u8] = b"untimed-epoch";
 
 /// `None` deletes the row.
 pub fn row(name: &'static [u8], number: Option<i64>) -> StateRow {

@@ -145,7 +145,8 @@ fn writes_go_on_while_a_checkpoint_waits_for_a_sync() {
     let last = |runs: Vec<Run>| runs.last().map(|run| run.info.last_offset);
     assert_eq!(last(busy.store.read_cached(&everything).expect("in memory")), Some(99));
     // Retention needs only the oldest runs.
-    let retention = Retention { older_than_ms: None, keep_bytes: Some(390_000), end_offset: 100 };
+    let retention =
+        Retention { older_than_ms: None, keep_bytes: Some(390_000), end_offset: 100, untimed_end_offset: 0 };
     let start = busy.runtime.block_on(busy.store.retained_from(local_id, retention)).expect("a search");
     assert_eq!(start, 3);
     busy.write(Write::SetLogStart { local_id, log_start_offset: start, state: Vec::new() });

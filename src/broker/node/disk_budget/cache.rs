@@ -102,7 +102,7 @@ async fn evict_oldest(partitions: &[Arc<Partition>], wanted_bytes: u64) -> u64 {
 }
 
 async fn evict(Cut { partition, offset }: &Cut) -> u64 {
-    let retention = Retention { older_than_ms: None, keep_bytes: Some(0), end_offset: *offset };
+    let retention = Retention { older_than_ms: None, keep_bytes: Some(0), end_offset: *offset, untimed_end_offset: 0 };
     partition.evict(retention).await.unwrap_or_else(|error| {
         warn!(topic = %partition.topic(), partition = partition.id().partition, %error, "cannot evict records from a nearly full disk");
         0

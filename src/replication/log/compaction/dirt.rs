@@ -5,7 +5,6 @@ use super::PartitionLog;
 use crate::config::TopicConfig;
 use crate::log::LogError;
 use crate::store::RunInfo;
-use crate::types::limits::RECORD_BATCH_HEADER_BYTES;
 
 /// The number of runs that are listed at once.
 const PAGE_RUNS: usize = 1000;
@@ -163,7 +162,7 @@ impl Dirt {
 
     fn allows(&self, run: &RunInfo, stable_offset: i64, now_ms: i64) -> bool {
         let mut run = *run;
-        if lacks_timestamps(&run) && self.rules.min_lag_ms > 0 {
+        if run.lacks_timestamps() && self.rules.min_lag_ms > 0 {
             run.max_timestamp_ms = self.first_seen.1;
         }
         self.rules.allow(&run, self.head_bytes.saturating_sub(run.length_bytes), stable_offset, now_ms)
@@ -171,7 +170,7 @@ impl Dirt {
 
     /// Counts a run as cleanable, if it is.
     fn take(&mut self, run: &RunInfo, stable_offset: i64, now_ms: i64) -> bool {
-        if lacks_timestamps(run) && run.last_offset >= self.first_seen.0 {
+        if run.lacks_timestamps() && run.last_offset >= self.first_seen.0 {
             self.first_seen = (self.seen_end, now_ms);
         }
         if !self.allows(run, stable_offset, now_ms) {

@@ -41,10 +41,6 @@ impl PartitionLog {
     /// After a crash of the machine, the next check may have to repeat this.
     pub async fn retain(self: &Arc<Self>, retention: Retention, reason: Reason) -> Result<Option<i64>, LogError> {
         let before = self.start_offset();
-        if before >= self.end_offset() {
-            return Ok(None);
-        }
-
         let retained_from = self.retained_from(retention).await?;
         if retained_from <= before {
             return Ok(None);
@@ -53,7 +49,13 @@ impl PartitionLog {
         Ok((after > before).then_some(after))
     }
 
-    async fn retained_from(&self, retention: Retention) -> Result<i64, LogError> {
+    /// Where [`Self::retain`] would let the log start.
+    pub async fn retained_from(&self, retention: Retention) -> Result<i64, LogError> {
+        let start_offset = self.start_offset();
+        if start_offset >= self.end_offset() {
+            return Ok(start_offset);
+        }
+
         let place = self.place();
         let offset = place.store.retained_from(place.local_id, retention).await?;
         let Some(keep_bytes) = retention.keep_bytes.filter(|_| offset > self.start_offset()) else { return Ok(offset) };

@@ -115,7 +115,12 @@ fn searches_find_runs_and_retention_takes_whole_segments() {
         assert!(run.length_bytes.max(found.length_bytes) <= 1 << 20);
     }
     let last = volume.samples[2].whole;
-    let retention = Retention { older_than_ms: Some(last.max_timestamp_ms), keep_bytes: None, end_offset: i64::MAX };
+    let retention = Retention {
+        older_than_ms: Some(last.max_timestamp_ms),
+        keep_bytes: None,
+        end_offset: i64::MAX,
+        untimed_end_offset: 0,
+    };
     assert_eq!(block_on(store.retained_from(ID, retention)), Ok(last.base_offset));
 }
 
