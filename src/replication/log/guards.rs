@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use super::producers::{ProducerBatch, ProducerError};
+use super::producers::{ProducerBatch, ProducerError, precedes};
 
 /// If there are this many, the older half goes. Its batches take new ones.
 const MOST: usize = 10_000;
@@ -35,7 +35,9 @@ impl Guards {
                 return Err(ProducerError::InvalidEpoch { producer_id, got: producer_epoch, current });
             }
             if producer_epoch == current {
-                known.first_sequence = known.first_sequence.min(sequence);
+                if precedes(sequence, known.first_sequence) {
+                    known.first_sequence = sequence;
+                }
                 return Ok(known.number);
             }
         } else if self.known.len() >= MOST {
@@ -52,7 +54,7 @@ impl Guards {
         let (producer_id, got) = (batch.producer_id, batch.base_sequence);
         let known = self.known.get(&producer_id);
         match known.filter(|guard| guard.number == number && guard.producer_epoch == batch.producer_epoch) {
-            Some(guard) if got > guard.first_sequence => {
+            Some(guard) if precedes(guard.first_sequence, got) => {
                 Err(ProducerError::OutOfOrderSequence { producer_id, got, current: guard.first_sequence })
             }
             Some(_) => Ok(()),

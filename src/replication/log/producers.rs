@@ -308,7 +308,7 @@ impl Producers {
     /// The batch before this one may have been refused by the last leader. Then it comes again.
     fn explain_gap(&self, error: ProducerError) -> ProducerError {
         let (producer_id, earlier) = match error {
-            ProducerError::OutOfOrderSequence { producer_id, got, current } if got > current => {
+            ProducerError::OutOfOrderSequence { producer_id, got, current } if precedes(current, got) => {
                 (producer_id, increment_sequence(current, 1))
             }
             ProducerError::NewEpochMustStartAtZero { producer_id, .. } => (producer_id, 0),
@@ -570,6 +570,11 @@ pub fn producer_id_of(key: &[u8]) -> Option<i64> {
 pub fn increment_sequence(sequence: i32, by: i32) -> i32 {
     let sum = i64::from(sequence) + i64::from(by);
     if sum > i64::from(i32::MAX) { (sum - i64::from(i32::MAX) - 1) as i32 } else { sum as i32 }
+}
+
+/// Sequence numbers begin again at 0 after `i32::MAX`.
+pub fn precedes(sequence: i32, other: i32) -> bool {
+    (1..1 << 30).contains(&(other.wrapping_sub(sequence) & i32::MAX))
 }
 
 fn decrement_sequence(sequence: i32, by: i32) -> i32 {

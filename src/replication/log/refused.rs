@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::producers::ProducerBatch;
+use super::producers::{ProducerBatch, precedes};
 
 /// A producer that does not repeat its batch within this time has given it up. Clients repeat it after a second at most.
 const REPEATED_WITHIN: Duration = Duration::from_secs(3);
@@ -68,7 +68,7 @@ impl Refused {
 
     pub fn note(&mut self, producer_id: i64, producer_epoch: i16, sequence: i32) {
         let is_later = |known: &Earliest| {
-            known.is_awaited() && known.producer_epoch == producer_epoch && known.sequence < sequence
+            known.is_awaited() && known.producer_epoch == producer_epoch && precedes(known.sequence, sequence)
         };
         if self.known.get(&producer_id).is_some_and(is_later) {
             return;
@@ -88,7 +88,7 @@ impl Refused {
         }
         let earliest = self.known.get(&batch.producer_id)?;
         let counts = earliest.producer_epoch == batch.producer_epoch && earliest.is_awaited();
-        (counts && earliest.sequence < batch.base_sequence).then_some(earliest.sequence)
+        (counts && precedes(earliest.sequence, batch.base_sequence)).then_some(earliest.sequence)
     }
 
     /// The log has got a batch of this producer.
@@ -126,6 +126,15 @@ mod tests {
             max_timestamp_ms: 0,
             is_transactional: false,
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_after_the_highest_sequence_number_is_a_later_one() {
+        let mut refused = Refused::default();
+        refused.note(7, 1, i32::MAX - 7);
+        refused.note(7, 1, 2);
+        assert_eq!(refused.before(&batch(1, 2)), Some(i32::MAX - 7));
+        assert_eq!(refused.before(&batch(1, i32::MAX - 7)), None);
     }
 
     #[tokio::test(start_paused = true)]
