@@ -13,7 +13,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -120,6 +120,8 @@ fn lower_priority() -> rustix::io::Result<()> {
 
 /// What the compactor remembers of a partition.
 struct Known {
+    /// A replica that has moved away and back has the same id, and another log.
+    partition: Weak<Partition>,
     dirt: Dirt,
     /// Damaged partitions are not tried again before the next start.
     is_damaged: bool,
@@ -192,8 +194,8 @@ impl Work {
         let mut tally = Tally { uncleanable: log_dirs.collect(), ..Tally::default() };
         let mut dirtiest: Option<Due> = None;
         if self.compacted.follow(&replicas, |partition| partition.config().cleanup_compact) {
-            let ids: HashSet<_> = self.compacted.partitions().iter().map(|partition| partition.id()).collect();
-            self.known.retain(|id, _| ids.contains(id));
+            let present: HashSet<_> = self.compacted.partitions().iter().map(Arc::as_ptr).collect();
+            self.known.retain(|_, known| present.contains(&known.partition.as_ptr()));
         }
         let compacted = std::mem::take(&mut self.compacted);
         let has_others = || compacted.partitions().iter().any(|partition| !topic_name::is_internal(partition.topic()));
@@ -242,8 +244,13 @@ impl Work {
             Entry::Vacant(place) => {
                 let clean_end = log.clean_end();
                 let dirt = Dirt::new(clean_end.as_ref().map_or(0, |offset| *offset), rules);
-                let known =
-                    place.insert(Known { dirt, is_damaged: false, lacked_room: false, rests_until: Instant::now() });
+                let known = place.insert(Known {
+                    partition: Arc::downgrade(partition),
+                    dirt,
+                    is_damaged: false,
+                    lacked_room: false,
+                    rests_until: Instant::now(),
+                });
                 clean_end?;
                 known
             }
