@@ -29,6 +29,8 @@ pub struct Filter<'a> {
     /// Holds all keys of the dirty part that ends at `mapped_end`. Records behind it stay.
     pub newest: &'a KeyMap,
     pub mapped_end: i64,
+    /// Where the dirty part begins.
+    pub clean_end: i64,
     /// The header of the last batch before this offset stays, even without records. Otherwise a consumer would never
     /// reach the end of the log.
     pub cleanable_end: i64,
@@ -91,8 +93,15 @@ impl Filter<'_> {
 
     /// Whether the tombstones and markers of a batch may go (KIP-534).
     pub(super) fn is_over(&self, header: &BatchHeader) -> bool {
-        header.last_offset() < self.purgeable_end
+        header.last_offset() < self.purgeable_end.min(self.clean_end)
             && header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms)
+    }
+
+    /// A horizon in the dirty part may be another replica's, while this log still has the deleted values. Whoever has
+    /// just read those needs time to reach the tombstone. Half is enough, or each retry of a pass would rewrite the batch.
+    fn has_early_horizon(&self, header: &BatchHeader) -> bool {
+        let earliest_ms = self.now_ms.saturating_add(self.delete_retention_ms / 2);
+        header.last_offset() >= self.clean_end && header.delete_horizon_ms().is_some_and(|ms| ms < earliest_ms)
     }
 
     /// Whether a follower needs this batch to know where the leader epoch before it ended. Without it, that follower
@@ -137,8 +146,10 @@ impl Filter<'_> {
         }
         // The time of a tombstone starts when everything that it deletes is gone. That needs its key in the map.
         let is_mapped = header.last_offset() < self.mapped_end;
-        let starts_clock =
-            header.delete_horizon_ms().is_none() && is_mapped && (found.has_tombstones || fate.marks_nothing);
+        let lacks_horizon = header.delete_horizon_ms().is_none() && (found.has_tombstones || fate.marks_nothing);
+        let needs_new_horizon =
+            self.has_early_horizon(header) && (found.has_tombstones || header.attributes.is_control());
+        let starts_clock = is_mapped && (lacks_horizon || needs_new_horizon);
         if found.left == found.stays.len() && !starts_clock {
             return Ok(Left::Whole);
         }

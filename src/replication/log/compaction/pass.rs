@@ -160,6 +160,7 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
         let filter = Filter {
             newest: &newest,
             mapped_end,
+            clean_end: self.order.clean_end,
             cleanable_end: self.order.cleanable_end,
             last_writes: &self.last_writes()?,
             now_ms: self.order.now_ms,

@@ -21,6 +21,7 @@ struct Log {
     last_writes: LastWrites,
     markers: Markers,
     mapped_end: i64,
+    clean_end: i64,
     cleanable_end: i64,
     now_ms: i64,
 }
@@ -31,13 +32,22 @@ impl Log {
         let mut map = KeyMap::new(100, 1 << 20, 0.9);
         assert!(newest.iter().all(|(key, offset)| map.put(key.as_bytes(), *offset)));
         let (last_writes, markers) = (LastWrites::default(), Markers::default());
-        Self { newest: map, last_writes, markers, mapped_end: 100, cleanable_end: 1000, now_ms: NOW_MS }
+        Self {
+            newest: map,
+            last_writes,
+            markers,
+            mapped_end: 100,
+            clean_end: i64::MAX,
+            cleanable_end: 1000,
+            now_ms: NOW_MS,
+        }
     }
 
     fn left_of(&mut self, batch: &[u8]) -> Left {
         let filter = Filter {
             newest: &self.newest,
             mapped_end: self.mapped_end,
+            clean_end: self.clean_end,
             cleanable_end: self.cleanable_end,
             last_writes: &self.last_writes,
             now_ms: self.now_ms,
@@ -129,6 +139,21 @@ fn tombstones_go_when_their_time_is_over() {
     log.now_ms += 1;
     let (header, left) = told(&log.left_of(&first));
     assert_eq!((left, header.delete_horizon_ms()), (vec![(11, 510, "b".to_owned())], Some(NOW_MS + RETENTION_MS)));
+}
+
+#[test]
+fn a_tombstone_that_was_copied_with_its_horizon_gets_a_new_one() {
+    let mut log = Log::new(&[("a", 10)]);
+    let Left::Part(copied) = log.left_of(&plain(&[("a", None)])) else { panic!() };
+    log.now_ms += RETENTION_MS;
+    log.clean_end = 0;
+
+    let kept = log.left_of(&copied);
+    let (header, left) = told(&kept);
+    assert_eq!((left.len(), header.delete_horizon_ms()), (1, Some(log.now_ms + RETENTION_MS)));
+    let Left::Part(kept) = kept else { panic!() };
+    log.now_ms += 1;
+    assert_eq!(log.left_of(&kept), Left::Whole, "a retry of the pass writes nothing");
 }
 
 #[test]
