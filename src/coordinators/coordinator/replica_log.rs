@@ -291,15 +291,19 @@ async fn load_chunk(
     if from_offset >= end_offset {
         return Ok(LoadChunk::default());
     }
-    if partition.checked_end(from_offset..end_offset) < end_offset {
-        return Err(LoadError::Damaged("other replicas are asked for the records that a repair has removed".into()));
-    }
+    let check_whole = || match partition.checked_end(from_offset..end_offset) < end_offset {
+        true => Err(LoadError::Damaged("other replicas are asked for the records that a repair has removed".into())),
+        false => Ok(()),
+    };
+    check_whole()?;
     let mut range =
         ReadRange { from_offset, end_offset, max_bytes: LOAD_BYTES, at_least_one: true, most_bytes: 2 * LOAD_BYTES };
     let (records, memory) = loop {
         let mut memory = budget.reserve(range.most_bytes).await;
         match log.read(&range).await {
             Ok(records) => {
+                // A damaged run may have been replaced meanwhile, by one that lacks markers or tombstones.
+                check_whole()?;
                 memory.shrink_to(records.bytes);
                 break (records, memory);
             }

@@ -65,7 +65,7 @@ impl PartitionLog {
     }
 
     /// Fails if a read may have missed records since [`Self::truncations`] had this value.
-    pub(crate) fn check_untruncated(&self, truncations: usize) -> Result<(), LogError> {
+    pub fn check_untruncated(&self, truncations: usize) -> Result<(), LogError> {
         // In this order, because the store removes the records before the count grows.
         let has_changed = self.truncating.load(Ordering::Acquire) || self.truncations() != truncations;
         if has_changed { Err(LogError::Truncating(self.id)) } else { Ok(()) }

@@ -184,9 +184,14 @@ impl Partition {
         if let Some(cold) = self.try_read_archived(range) {
             return cold;
         }
+        let truncations = self.log.truncations();
         let local = local.await.and_then(|records| {
-            let aborted = wants_aborted.then(|| self.log.aborted_in_read(range.from_offset, records.end_offset));
-            Ok(Archived { aborted: aborted.transpose()?.unwrap_or_default(), records })
+            let mut aborted = Vec::new();
+            if wants_aborted {
+                aborted = self.log.aborted_in_read(range.from_offset, records.end_offset)?;
+                self.log.check_untruncated(truncations)?;
+            }
+            Ok(Archived { aborted, records })
         });
         // They may have been evicted meanwhile.
         self.try_read_archived(range).unwrap_or(Cold::Ready(local))

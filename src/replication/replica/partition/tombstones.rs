@@ -71,12 +71,7 @@ impl Partition {
             return Ok(Location::Continues);
         }
 
-        if !self.can_do_without(fetch)? || fetch.last_fetched_epoch < 0 {
-            return Ok(Location::Continues);
-        }
-
-        let is_new_copy = self.progress.followers.lock().as_ref().is_none_or(|known| known.is_new_copy(fetch.replica));
-        if is_new_copy || fetch.fetch_offset >= self.log.purged_end()? {
+        if !self.is_before_purge(fetch)? {
             return Ok(Location::Continues);
         }
 
@@ -101,6 +96,26 @@ impl Partition {
             return Err(LogError::Truncating(self.id()));
         }
         Ok(Location::Diverges { epoch: fetch.last_fetched_epoch, end_offset: fetch.log_start_offset.max(0) })
+    }
+
+    fn is_before_purge(&self, fetch: &FollowerFetch) -> Result<bool, LogError> {
+        if !self.can_do_without(fetch)? || fetch.last_fetched_epoch < 0 {
+            return Ok(false);
+        }
+
+        let is_new_copy = self.progress.followers.lock().as_ref().is_none_or(|known| known.is_new_copy(fetch.replica));
+        Ok(!is_new_copy && fetch.fetch_offset < self.log.purged_end()?)
+    }
+
+    /// Ask after the read for a follower that [`Self::locate`] has let go on. A pass of compaction may have begun before
+    /// it was a replica. If so, it must not get these records, and its next fetch is located anew.
+    pub fn has_purged_during_read(&self, fetch: &FollowerFetch) -> Result<bool, LogError> {
+        #[cfg(any(test, feature = "testing"))]
+        if OldBug::MissedTombstones.is_back() {
+            return Ok(false);
+        }
+
+        Ok(self.config.load().cleanup_compact && self.is_before_purge(fetch)?)
     }
 
     /// No replica is ever emptied that could win a clean election.
@@ -201,6 +216,7 @@ mod tests {
                 log_start_offset: 0,
             };
             assert_eq!(partition.locate(&fetch) == Ok(Location::Continues), continues);
+            assert_eq!(partition.has_purged_during_read(&fetch), Ok(!continues));
         }
     }
 }

@@ -107,6 +107,8 @@ struct Readable {
 #[derive(Default)]
 struct Read {
     error: i16,
+    /// How often the log had been truncated before these offsets were taken.
+    truncations: usize,
     /// As [`Params::end_offset`] when the partition was read.
     end_offset: i64,
     high_watermark: i64,

@@ -19,6 +19,7 @@ use crate::replica::Partition;
 use crate::replica::followers::FollowerFetch;
 use crate::replica::partition::{Location, ReplicaError};
 use crate::replica::waiters::FetchWaiter;
+use crate::types::BrokerId;
 use crate::types::budget::{Budget, Reservation};
 use crate::types::limits::RUN_TARGET_BYTES;
 use crate::types::piece::Piece;
@@ -215,11 +216,9 @@ impl Job<'_> {
             Ok(Begun { read, reading: None }) => Ok(read),
             Err(error) => Err(error),
         };
-        // A leader that was deposed during the read may have got these records from its successor. Their epoch would
-        // hide from the follower that its own log diverges before them.
-        let outcome = outcome.and_then(|read| match self.params.follower {
-            Some(_) => self.params.check(partition, wanted.current_leader_epoch).map(|()| read),
-            None => Ok(read),
+        let outcome = outcome.and_then(|read| match self.is_outdated(partition, wanted, &read)? {
+            true => Ok(offsets_of(partition, self.params)),
+            false => Ok(read),
         });
         match outcome {
             Ok(read) => {
@@ -238,6 +237,23 @@ impl Job<'_> {
             }
             Err(error) => self.refused(partition, wanted, &error),
         }
+    }
+
+    /// Whether the log has changed under a read that has ended. Then the client gets no records, and asks again.
+    fn is_outdated(&self, partition: &Partition, wanted: &FetchPartition, read: &Read) -> Result<bool, ReplicaError> {
+        let has_records = read.records.bytes > 0;
+        if let Some(follower) = self.params.follower {
+            // A leader that was deposed during the read may have got these records from its successor. Their epoch would
+            // hide from the follower that its own log diverges before them.
+            self.params.check(partition, wanted.current_leader_epoch)?;
+            return Ok(has_records && partition.has_purged_during_read(&fetch_of(follower, wanted))?);
+        }
+
+        // A truncation takes aborted transactions off the list, and a mended run may lack markers or tombstones.
+        let (from_offset, end_offset) = (wanted.fetch_offset, read.records.end_offset.min(read.end_offset));
+        let is_truncated = || partition.log().check_untruncated(read.truncations).is_err();
+        let is_unchecked = || partition.checked_end(from_offset..end_offset) < end_offset;
+        Ok(has_records && !read.is_archived && (is_truncated() || is_unchecked()))
     }
 
     /// A read that is empty because of an error or a diverging epoch does not count for the metrics.
@@ -424,6 +440,7 @@ impl Begun {
 fn offsets_of(partition: &Partition, params: &Params) -> Read {
     Read {
         error: NONE,
+        truncations: partition.log().truncations(),
         end_offset: params.end_offset(partition),
         high_watermark: partition.high_watermark(),
         last_stable_offset: match params.read_committed {
@@ -433,6 +450,11 @@ fn offsets_of(partition: &Partition, params: &Params) -> Read {
         log_start_offset: partition.start_offset(),
         ..Read::default()
     }
+}
+
+fn fetch_of((replica, broker_epoch): (BrokerId, i64), wanted: &FetchPartition) -> FollowerFetch {
+    let FetchPartition { fetch_offset, last_fetched_epoch, log_start_offset, .. } = *wanted;
+    FollowerFetch { replica, broker_epoch, fetch_offset, last_fetched_epoch, log_start_offset }
 }
 
 /// Begins to read one partition. The fetch already reads `others` bytes from other partitions and has `have_bytes` of
@@ -447,14 +469,12 @@ fn begin_one(
     params.check(partition, wanted.current_leader_epoch)?;
     let mut read = offsets_of(partition, params);
     match params.follower {
-        Some((replica, broker_epoch)) => {
-            let (fetch_offset, last_fetched_epoch) = (wanted.fetch_offset, wanted.last_fetched_epoch);
-            let log_start_offset = wanted.log_start_offset;
-            let fetch = FollowerFetch { replica, broker_epoch, fetch_offset, last_fetched_epoch, log_start_offset };
+        Some(follower) => {
+            let fetch = fetch_of(follower, wanted);
             match partition.locate(&fetch)? {
                 Location::Continues => {}
                 Location::Diverges { epoch, end_offset } => read.diverging = Some((epoch, end_offset)),
-                Location::Outside if partition.is_in_tier(fetch_offset) => {
+                Location::Outside if partition.is_in_tier(fetch.fetch_offset) => {
                     read.error = ResponseError::OffsetMovedToTieredStorage.code();
                     return Ok(Begun { read, reading: None });
                 }
@@ -470,7 +490,7 @@ fn begin_one(
                 Some(_) => partition.known_committed_end()?,
                 None => partition.high_watermark(),
             };
-            if read.diverging.is_none() && partition.holds_back(replica, wanted.fetch_offset) {
+            if read.diverging.is_none() && partition.holds_back(fetch.replica, wanted.fetch_offset) {
                 // The follower is there again with its next fetch.
                 return Ok(Begun { read, reading: None });
             }
