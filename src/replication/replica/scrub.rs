@@ -18,7 +18,7 @@ use crate::client::calls::{AnsweredBy, Call, Needs, Tag};
 use crate::cluster::ApiError;
 use crate::log::LogError;
 use crate::log::patch::PATCH_RUNS;
-use crate::types::TopicIdPartition;
+use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// A follower that waits for its mender asks again and again.
 const VALID_FOR: Duration = Duration::from_secs(600);
@@ -66,22 +66,23 @@ pub async fn answer(replicas: &ReplicaManager, Scrub { id, offsets }: Scrub) -> 
 #[derive(Debug, Default)]
 pub struct Scrubs {
     wanted: Gathered<TopicIdPartition>,
-    passed_at: Mutex<HashMap<TopicIdPartition, Instant>>,
+    /// In another leader epoch, the log may have other records.
+    passed_at: Mutex<HashMap<(TopicIdPartition, LeaderEpoch), Instant>>,
 }
 
 impl Scrubs {
-    pub(super) fn has_passed(&self, id: TopicIdPartition) -> bool {
-        self.passed_at.lock().get(&id).is_some_and(|at| at.elapsed() < VALID_FOR)
+    pub(super) fn has_passed(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch) -> bool {
+        self.passed_at.lock().get(&(id, leader_epoch)).is_some_and(|at| at.elapsed() < VALID_FOR)
     }
 
     pub(super) fn request(&self, id: TopicIdPartition) {
         self.wanted.add(id);
     }
 
-    fn note_passed(&self, id: TopicIdPartition) {
+    fn note_passed(&self, id: TopicIdPartition, leader_epoch: LeaderEpoch) {
         let mut passed_at = self.passed_at.lock();
         passed_at.retain(|_, at| at.elapsed() < VALID_FOR);
-        passed_at.insert(id, Instant::now());
+        passed_at.insert((id, leader_epoch), Instant::now());
     }
 }
 
@@ -90,10 +91,15 @@ pub(super) async fn keep(replicas: &ReplicaManager) {
     let scrubs = &replicas.pending_changes.scrubs;
     loop {
         scrubs.wanted.some().await;
-        for id in scrubs.wanted.take().into_iter().filter(|id| !scrubs.has_passed(*id)) {
+        for id in scrubs.wanted.take() {
             let Some(partition) = replicas.partition(id.topic_id, id.partition) else { continue };
+            let leader_epoch = partition.leadership().leader_epoch;
+            if scrubs.has_passed(id, leader_epoch) {
+                continue;
+            }
+
             match scrub(replicas, &partition).await {
-                Ok(()) => scrubs.note_passed(id),
+                Ok(()) => scrubs.note_passed(id, leader_epoch),
                 Err(why) => {
                     warn!(topic = %partition.topic(), partition = id.partition, %why, "a follower cannot copy this log anew yet");
                 }

@@ -136,10 +136,14 @@ impl Partition {
             return true;
         }
 
-        let scrubs = &self.pending_changes.scrubs;
-        let has_passed = scrubs.has_passed(self.id());
         // Nobody can copy past records that all replicas have lost, so the follower may as well wait for their repair.
-        if !has_passed && self.damage().lost.iter().all(|offsets| offsets.end <= self.log.start_offset()) {
+        if self.damage().lost.iter().any(|offsets| offsets.end > self.log.start_offset()) {
+            return false;
+        }
+
+        let scrubs = &self.pending_changes.scrubs;
+        let has_passed = scrubs.has_passed(self.id(), self.leadership().leader_epoch);
+        if !has_passed {
             scrubs.request(self.id());
         }
         has_passed
