@@ -5,9 +5,11 @@
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
+use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest};
 use super::quorum::feed::News;
 use super::quorum::feed::PULL_WAIT;
-use super::quorum::raft::message::{Request, Response};
+use super::quorum::raft::message::{Refusal, Request, Response};
+use super::quorum::raft::network::TransportError;
 use super::{Cluster, MetadataImage, Part};
 use crate::types::BrokerId;
 
@@ -52,7 +54,7 @@ impl Cluster {
     }
 
     /// How far the metadata of the quorum's leader goes. One answer may not hold all news, and a busy cluster always has
-    /// more. So this asks for as long as an answer without news takes.
+    /// more. So this asks for as long as an answer without news takes, and then for the offset itself.
     async fn offset_of(&self, leader: BrokerId, address: &str, mut after: i64) -> Option<i64> {
         let began = Instant::now();
         loop {
@@ -68,8 +70,15 @@ impl Cluster {
             let Some(last) = commands.last() else { return Some(after) };
             after = last.base_offset.saturating_add(i64::try_from(last.records.len()).ok()?);
             if began.elapsed() >= PULL_WAIT {
-                return Some(after);
+                break;
             }
+        }
+
+        match self.pulser.network.ask(leader, address, None, Request::Broker(BrokerRequest::CommittedOffset)).await {
+            Ok(Response::Broker(BrokerAnswer::CommittedOffset(offset))) => Some(offset),
+            // An older version cannot say it.
+            Err(TransportError::Refused { refusal: Refusal::Unreadable { .. }, .. }) => Some(after),
+            _ => None,
         }
     }
 }

@@ -374,6 +374,30 @@ async fn a_broker_that_was_fenced_gets_no_lease_before_it_knows_that() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_broker_is_not_up_to_date_after_the_first_of_several_slow_answers() {
+    let quorum = three_brokers().await;
+    quorum.up_outside(7).await;
+    serve(&quorum, 7).await;
+    let (leader, outside) = (quorum.leader().await, quorum.node(7));
+    quorum.isolate(7);
+    // No two of them fit into one answer.
+    for number in 0..15 {
+        create_topics(&leader, vec![topic(&format!("large-{number}"), 2_600)]).await.unwrap();
+    }
+
+    quorum.heal();
+    quorum.noise(0, 150);
+    let offset = leader.image().offset();
+    let up_to_date = async {
+        while !outside.is_up_to_date().await {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(PATIENCE, up_to_date).await.unwrap();
+    assert!(outside.image().offset() >= offset);
+}
+
+#[tokio::test(start_paused = true)]
 async fn leases_begin_again_after_all_nodes_were_cut_off() {
     let quorum = three_brokers().await;
     quorum.ids.iter().for_each(|id| quorum.isolate(*id));
