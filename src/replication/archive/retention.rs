@@ -90,8 +90,9 @@ async fn retain(
     checks_age: bool,
 ) -> Result<(), ArchiveError> {
     let Ok(_no_repair) = partition.chain_lock().try_read() else { return Ok(()) };
-    let (id, config) = (partition.id(), partition.config());
+    // The settings must be at least as new as the epoch.
     let leader_epoch = partition.check_leader(-1)?.leader_epoch;
+    let (id, config) = (partition.id(), partition.config());
     let archive = partition.archive().unwrap_or_default();
     let Some(chain) = archive.chain else { return Ok(()) };
     if config.remote == RemoteStorage::Delete && chain.whole.is_some() {

@@ -39,6 +39,7 @@ use crate::bucket::Bucket;
 use crate::cluster::metadata::archive::Archive;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::image::{MetadataImage, Topic};
+use crate::cluster::metadata::once_compacted;
 use crate::cluster::metadata::record::{NO_LEADER, PartitionState, ResourceKind};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::log::partition_log::{Place, Standing};
@@ -46,6 +47,7 @@ use crate::metrics::{Registry, TopicMetrics, table};
 use crate::peers::brokers::Brokers;
 use crate::store::{Durability, PartitionRow, RecordStore, StoreError, Write};
 use crate::types::lease::Lease;
+use crate::types::topic_name::SCHEMAS_TOPIC;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition, task};
 use creation::Creating;
 pub use moves::Move;
@@ -278,6 +280,8 @@ impl ReplicaManager {
                 self.give_up(image, &TopicIdPartition { topic_id: *topic_id, partition }, &mut changes);
             }
         }
+        // The quorum fences requests from old settings by a new leader epoch, so that must not act on them.
+        let reconfigured = self.reconfigure(image, delta);
         for topic in delta.topics_created.iter().filter_map(|id| image.topic_by_id(id)) {
             let shared = self.shared(image, topic);
             for (partition, state) in (0..).zip(&topic.partitions) {
@@ -290,7 +294,10 @@ impl ReplicaManager {
             let shared = self.shared(image, topic);
             self.place(image, topic, changed.partition, state, &shared, &mut changes);
         }
-        self.reconfigure(image, delta);
+        // Only now: this image may have deposed a leader that a lower minimum would let commit alone.
+        for partition in reconfigured.iter().filter_map(|id| self.partition(id.topic_id, id.partition)) {
+            partition.apply_min_in_sync();
+        }
         self.note_brokers(image, delta);
         let mut under_way = self.delete(changes.gone);
         under_way.extend(self.create(self.missing.hold(changes.new), image.offset()));
@@ -569,16 +576,23 @@ impl ReplicaManager {
         tasks
     }
 
-    fn reconfigure(&self, image: &MetadataImage, delta: &Delta) {
-        let all = delta.configs.iter().any(|resource| resource.kind == ResourceKind::Broker);
-        if all {
+    /// Returns the partitions that have got a new configuration.
+    fn reconfigure(&self, image: &MetadataImage, delta: &Delta) -> Vec<TopicIdPartition> {
+        let changes_brokers = delta.configs.iter().any(|resource| resource.kind == ResourceKind::Broker);
+        if changes_brokers {
             self.throttles.set(&self.options.config.load());
         }
-        let topics: Vec<&str> =
+        let all = changes_brokers || once_compacted::has_changed(delta);
+        let mut topics: Vec<&str> =
             delta.configs.iter().filter(|r| r.kind == ResourceKind::Topic).map(|r| r.name.as_ref()).collect();
-        if !all && topics.is_empty() {
-            return;
+        // Its retention depends on whether there are other brokers.
+        if !delta.brokers.is_empty() && image.topic(SCHEMAS_TOPIC).is_some() {
+            topics.push(SCHEMAS_TOPIC);
         }
+        if !all && topics.is_empty() {
+            return Vec::new();
+        }
+
         let mut resolved: HashMap<Arc<str>, Arc<TopicConfig>> = HashMap::new();
         let mut config_of = |topic: &Arc<str>| {
             let is_changed = all || topics.contains(&topic.as_ref());
@@ -591,12 +605,15 @@ impl ReplicaManager {
                 creating.wanted.config = config;
             }
         }
+        let mut reconfigured = Vec::new();
         for partition in self.partitions() {
             if let Some(config) = config_of(partition.topic()) {
-                partition.set_config(config);
+                partition.store_config(config);
+                reconfigured.push(partition.id());
             }
         }
         self.changes.fetch_add(1, Ordering::Release);
+        reconfigured
     }
 }
 

@@ -426,8 +426,18 @@ impl Partition {
     }
 
     pub fn set_config(&self, config: Arc<TopicConfig>) {
+        self.store_config(config);
+        self.apply_min_in_sync();
+    }
+
+    /// The first half of [`Self::set_config`]. It commits nothing, so it may come before a new leadership.
+    pub(super) fn store_config(&self, config: Arc<TopicConfig>) {
         self.listed.set(&config, self.id().partition, self.broker_id);
         self.config.store(config);
+    }
+
+    /// A lower `min.insync.replicas` commits waiting writes at once.
+    pub(super) fn apply_min_in_sync(&self) {
         self.progress.with_followers(|followers| followers.set_min_in_sync(self.min_in_sync()));
     }
 

@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use super::image::MetadataImage;
 use super::record::Record;
-use crate::cluster::ConfigResource;
+use crate::cluster::{ConfigResource, Delta};
 
 /// No topic can have this name, so no client reaches its configuration. The keys are topic ids, or [`DEFAULT`].
 const RESOURCE_NAME: &str = "once compacted";
@@ -17,6 +17,11 @@ const DEFAULT: Uuid = Uuid::nil();
 pub fn contains(image: &MetadataImage, topic_id: Uuid) -> bool {
     let takes_default = || image.topic_name(&topic_id).is_none_or(|topic| own_policy(image, topic).is_none());
     is_listed(image, topic_id) || (has_default(image) && takes_default())
+}
+
+/// Between two whole images, a topic's own configuration may look unchanged.
+pub fn has_changed(delta: &Delta) -> bool {
+    delta.configs.iter().any(|resource| &*resource.name == RESOURCE_NAME)
 }
 
 fn own_policy<'a>(image: &'a MetadataImage, topic: &str) -> Option<&'a str> {
@@ -66,7 +71,7 @@ fn set(topic_id: Uuid, is_listed: bool) -> Record {
 mod tests {
     use super::super::apply::apply;
     use super::*;
-    use crate::cluster::{Delta, static_retention};
+    use crate::cluster::static_retention;
 
     #[test]
     fn a_default_that_compacts_counts_for_topics_without_a_policy() {
