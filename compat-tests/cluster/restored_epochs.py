@@ -6,6 +6,7 @@ import shutil
 from disks import store
 from losses import RECORDS, create, log_dirs, read, write
 from nodes import Cluster, Node, eventually, pause, resume, tool
+from old_copies import reassign
 from replication import SHORT_SESSIONS, in_sync
 from wire.connection import Connection
 
@@ -100,6 +101,28 @@ def test_a_broker_that_has_slept_through_a_restore_does_not_lead_from_its_old_is
         resume(asleep)
         eventually("both are in sync", lambda: in_sync(controller, "records") == [2], 30)
         assert read(controller, "records", "after") == RECORDS
+
+
+def test_a_broker_that_has_slept_through_a_move_and_a_restore_offers_its_copy() -> None:
+    with Cluster(voters=1, outside=2, settings=SHORT_SESSIONS) as cluster:
+        controller, asleep, holder = cluster.nodes.values()
+        create(controller, "records", "2:3", "--config", "min.insync.replicas=1")
+        write(controller, "records", "before")
+        pause(asleep)
+        eventually("it has left the ISR", lambda: in_sync(holder, "records") == [1], 30)
+        reassign(controller, "--execute", [holder.node_id])
+        eventually("it has moved", lambda: "\tReplicas: 3\t" in tool("topics", "--describe", "--topic", "records", node=controller))
+        store(controller, "backup", str(cluster.folder / "backup"))
+
+        assert holder.stop() == controller.stop() == 0
+        holder.empty()
+        controller.empty()
+        shutil.copytree(cluster.folder / "backup", log_dirs(controller)[0])
+        cluster.restart(controller)
+        cluster.restart(holder)
+        resume(asleep)
+        eventually("both are in sync", lambda: in_sync(controller, "records") == [2], 30)
+        assert read(controller, "records", "before") == RECORDS
 
 
 def test_nodes_that_keep_running_need_no_restart_when_most_voters_are_restored() -> None:

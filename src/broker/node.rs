@@ -498,6 +498,7 @@ impl Node {
                 forgotten_brokers::report(&broker).await?;
                 lost_tails::report_forgotten(&broker).await?;
                 let offer = forgotten_replicas::Offer::send(&broker).await?;
+                forgotten_replicas::offer_before_renewal(&broker);
                 membership::register(&broker).await.map(|()| offer.conclude(&broker))
             };
             tokio::select! {

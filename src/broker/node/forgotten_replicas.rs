@@ -1,5 +1,6 @@
 //! After a restore of the metadata, offers this broker's unassigned copies (`cluster/decide/forgotten_replicas.rs`).
 
+use std::sync::Arc;
 use tracing::{error, warn};
 
 use super::{NodeError, metadata_notes};
@@ -27,13 +28,34 @@ impl Offer {
         Ok(Self { copies, last_epoch })
     }
 
-    /// After the registration.
+    /// When the image has the answer.
     pub(super) fn conclude(self, broker: &Broker) {
         if !self.copies.is_empty() && broker.cluster.image().was_restored_after(self.last_epoch) {
             broker.replicas.keep_all_strays();
+            // A running broker has set them aside already.
+            broker.replicas.keep_strays(&self.copies);
             log_results(broker, &self.copies);
         }
     }
+}
+
+/// A broker that was frozen or cut off through a restore registers again without a start.
+pub(super) fn offer_before_renewal(broker: &Arc<Broker>) {
+    let weak = Arc::downgrade(broker);
+    broker.cluster.before_renewal(Box::new(move || {
+        let broker = weak.upgrade();
+        Box::pin(async move { Ok(offer_if_restored(&*broker.ok_or(ClusterError::Closed)?).await?) })
+    }));
+}
+
+async fn offer_if_restored(broker: &Broker) -> Result<(), NodeError> {
+    metadata_notes::catch_up(broker).await?;
+    if takes_copies_of(&broker.cluster.image(), broker.id) {
+        let offer = Offer::send(broker).await?;
+        metadata_notes::catch_up(broker).await?;
+        offer.conclude(broker);
+    }
+    Ok(())
 }
 
 /// A registration says that the broker has offered all its copies.

@@ -32,6 +32,8 @@ use crate::types::limits::RUN_TARGET_BYTES;
 
 /// The maximum interval between checks of partitions that were set aside.
 const STRAY_CHECK: Duration = Duration::from_secs(60);
+/// While replicas that have moved away wait for the newest metadata.
+const STRAY_RETRY: Duration = Duration::from_secs(1);
 const FULL_DISK_CHECK: Duration = Duration::from_secs(2);
 
 /// How often to compare the size of partitions with their `retention.bytes`, if the log directories have grown by so much. More often while they grow.
@@ -174,12 +176,15 @@ async fn strays(broker: Arc<Broker>) {
 
 async fn remove_strays(broker: &Broker, interval: Duration, delay_ms: i64) {
     let mut ticks = every(Duration::ZERO, interval);
+    let mut was_behind = false;
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
             () = broker.replicas.next_suspension() => {}
+            () = tokio::time::sleep(STRAY_RETRY), if was_behind => {}
         }
         let image = broker.cluster.image();
+        was_behind = broker.replicas.may_be_behind(&image);
         let now_ms = broker.replicas.clock_jumps().now_for_ms(broker.clock.wall_ms(), delay_ms);
         if let Err(error) = broker.replicas.remove_strays(&image, now_ms, delay_ms).await {
             warn!(%error, "cannot remove partitions that were set aside");

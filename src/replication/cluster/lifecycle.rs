@@ -1,6 +1,7 @@
 //! A broker's life in the cluster: it registers, keeps its session by heartbeats, and leaves (Kafka's `BrokerLifecycleManager`). What it asks goes to the
 //! quorum's leader, which may be this very node.
 
+use futures_util::future::BoxFuture;
 use kafka_protocol::error::ResponseError;
 use std::ops::Range;
 use std::sync::Arc;
@@ -52,7 +53,25 @@ const FAREWELL: Duration = Duration::from_millis(500);
 /// How long a broker that stops waits until others lead its partitions.
 const LONGEST_FAREWELL: Duration = Duration::from_secs(10);
 
+type AnyError = Box<dyn std::error::Error + Send + Sync>;
+
+/// What a running broker does before it registers again. After an error, it tries again with its next heartbeat.
+pub type BeforeRenewal = Box<dyn Fn() -> BoxFuture<'static, Result<(), AnyError>> + Send + Sync>;
+
 impl Cluster {
+    /// Call it once, before [`Self::register_broker`].
+    pub fn before_renewal(&self, prepare: BeforeRenewal) {
+        self.before_renewal.get_or_init(|| prepare);
+    }
+
+    /// Returns the new epoch of a running broker whose registration does not hold any more.
+    async fn renew_registration(&self, broker: BrokerState) -> Result<i64, AnyError> {
+        if let Some(prepare) = self.before_renewal.get() {
+            prepare().await?;
+        }
+        Ok(self.register(BrokerRequest::Register(broker)).await?)
+    }
+
     /// Asks the quorum's leader until it answers.
     pub(super) async fn ask_leader(&self, request: BrokerRequest) -> Result<BrokerAnswer, ClusterError> {
         let deadline = Instant::now() + PATIENCE;
@@ -147,7 +166,7 @@ impl Cluster {
                     }
                     Err(error @ ClusterError::Refused { .. }) => {
                         tracing::warn!(%error, "this broker's registration does not hold any more: registering again");
-                        match cluster.register(BrokerRequest::Register(broker.clone())).await {
+                        match cluster.renew_registration(broker.clone()).await {
                             Ok(renewed) => epoch = renewed,
                             Err(error) => tracing::error!(%error, "this broker cannot register"),
                         }

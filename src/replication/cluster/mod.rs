@@ -234,6 +234,7 @@ pub struct Cluster {
     /// Whether this broker has begun to leave the cluster: it sends no more heartbeats.
     leaves: AtomicBool,
     lease: Arc<Lease>,
+    before_renewal: OnceLock<lifecycle::BeforeRenewal>,
     log_writes: Arc<StallTimer>,
     is_stale: AtomicBool,
     producer_ids: producer_ids::ProducerIds,
@@ -346,6 +347,7 @@ impl Cluster {
             configured_address,
             leaves: AtomicBool::new(false),
             lease,
+            before_renewal: OnceLock::new(),
             log_writes,
             is_stale: AtomicBool::new(false),
             producer_ids,

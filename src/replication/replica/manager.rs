@@ -448,20 +448,6 @@ impl ReplicaManager {
         self.partitions.read().contains_key(id) || self.found.read().contains_key(id)
     }
 
-    /// The metadata contains a partition that was set aside.
-    fn unmark(&self, found: &Found) {
-        let Some(store) = self.options.stores.get(found.store) else { return };
-        let id = found.row.id;
-        let done = move |result: Result<(), StoreError>| {
-            if let Err(error) = result {
-                warn!(partition = %id, %error, "a partition that was set aside is in use again, but its mark could not be removed; the next start removes it");
-            }
-        };
-        if let Err(error) = store.submit(strays::unmark(found.row.local_id), Durability::Written, Box::new(done)) {
-            warn!(partition = %id, %error, "a partition that was set aside is in use again, but its mark could not be removed; the next start removes it");
-        }
-    }
-
     fn serve(&self, store: usize, row: &PartitionRow, wanted: Wanted) -> Option<Arc<Partition>> {
         let store = self.options.stores.get(store)?;
         let parts = PartitionParts {
@@ -539,7 +525,8 @@ impl ReplicaManager {
         creating.remove(id);
         let gone = self.partitions.write().remove(id);
         if let Some(partition) = gone {
-            if strays::may_delete_at_once(image, &partition) && !self.needs_scrub(image, &partition) {
+            let must_wait = self.may_get_back(image, id) || self.needs_scrub(image, &partition);
+            if strays::may_delete_at_once(image, &partition) && !must_wait {
                 changes.gone.push(partition);
             } else {
                 self.suspend(image, partition);

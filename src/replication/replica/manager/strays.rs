@@ -10,7 +10,8 @@
 //! handover either. If only the leader is in sync after one of these, it first reads the records that the stray has.
 //!
 //! A replica also stays while its partition is offline, and if it has missed an unclean election: no leader has
-//! compared its records with its own.
+//! compared its records with its own. And it stays while this broker's metadata may be old: the partition may have lost its
+//! new replicas since.
 //!
 //! Callers pass an image that contains everything that was committed before the start, so no partition in use is
 //! touched.
@@ -26,7 +27,7 @@ use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::peers::brokers::Brokers;
 use crate::replica::scrub::{Scrub, Scrubbed};
-use crate::store::{Durability, Health, LocalId, PartitionRow, StoreError, Write};
+use crate::store::{Durability, Health, LocalId, PartitionRow, StateRow, StoreError, Write};
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// If the metadata comes from an old copy, the other brokers may have added this many records before this one registers.
@@ -46,13 +47,23 @@ pub(super) struct Stray {
     has_last_copy: bool,
     /// The leader has read its own records below this offset.
     scrubbed_end: i64,
+    /// Which leader that was. `None` if any leader will do, because a handover has checked all replicas.
+    scrubbed_by: Option<BrokerId>,
     /// Whether the log has said that it stays, because of an unclean election or the leader's damage.
     is_reported: bool,
 }
 
 impl Stray {
     fn new(since_ms: i64, is_over: bool) -> Self {
-        Self { since_ms, is_over, verified_end: 0, has_last_copy: false, scrubbed_end: 0, is_reported: false }
+        Self {
+            since_ms,
+            is_over,
+            verified_end: 0,
+            has_last_copy: false,
+            scrubbed_end: 0,
+            scrubbed_by: None,
+            is_reported: false,
+        }
     }
 
     pub(super) fn lost_offset(self) -> Option<i64> {
@@ -91,12 +102,18 @@ pub(super) fn mark_as_kept(local_id: LocalId) -> Write {
     }
 }
 
-/// Removes the mark of a stray, because the metadata contains the partition.
-pub(super) fn unmark(local_id: LocalId) -> Write {
-    Write::State { local_id, state: vec![row(STRAY_SINCE, None), row(STRAY_KEPT, None), row(SECOND_COPY, None)] }
-}
-
 impl ReplicaManager {
+    /// Whether newer metadata may give this broker a partition back. After a restore, it offers its copies first.
+    pub fn may_be_behind(&self, image: &MetadataImage) -> bool {
+        let own = image.broker(self.options.broker_id);
+        self.options.lease.is_in_doubt() || own.is_some_and(|own| image.was_restored_after(own.epoch))
+    }
+
+    /// A deleted topic does not come back.
+    pub(super) fn may_get_back(&self, image: &MetadataImage, id: &TopicIdPartition) -> bool {
+        image.partition(id).is_some() && self.may_be_behind(image)
+    }
+
     /// Sets aside all partitions that no image contains. `image` must have everything that was committed before this
     /// broker started. Returns the number of strays.
     pub async fn set_strays_aside(&self, image: &MetadataImage, now_ms: i64) -> Result<usize, StoreError> {
@@ -173,8 +190,7 @@ impl ReplicaManager {
         let is_over = accounts_for(image, &id);
         let state = vec![rows::row(STRAY_SINCE, Some(MOVED_AWAY)), rows::row(STRAY_KEPT, (!is_over).then_some(1))];
         // If this fails, the next start sets it aside like any other stray.
-        let _ =
-            place.store.submit(Write::State { local_id: place.local_id, state }, Durability::Written, Box::new(|_| {}));
+        let _ = log.store_rows(state);
 
         let stray = Some(Stray { scrubbed_end, ..Stray::new(MOVED_AWAY, is_over) });
         let found = Found { store, row, standing: Standing::Current { moves: 0 }, stray, suspended: Some(partition) };
@@ -199,7 +215,8 @@ impl ReplicaManager {
         let id = found.row.id;
         let (Some((brokers, leader)), Some(stray)) = (self.lone_leader(image, &id), found.stray) else { return true };
 
-        let mut unread = stray.scrubbed_end.max(found.row.log_start_offset)..found.row.log_end_offset;
+        let scrubbed_end = if stray.scrubbed_by.is_none_or(|reader| reader == leader) { stray.scrubbed_end } else { 0 };
+        let mut unread = scrubbed_end.max(found.row.log_start_offset)..found.row.log_end_offset;
         if unread.is_empty() {
             return true;
         }
@@ -222,7 +239,7 @@ impl ReplicaManager {
                     return false;
                 }
             }
-            self.change_stray(&id, |stray| stray.scrubbed_end = unread.start);
+            self.change_stray(&id, |stray| (stray.scrubbed_end, stray.scrubbed_by) = (unread.start, Some(leader)));
         }
         info!(partition = %id, leader, "the leader has read its own copy of a former replica's records");
         true
@@ -312,6 +329,38 @@ impl ReplicaManager {
         self.recognised.lock().take();
     }
 
+    /// Those of these that are strays stay for good.
+    pub fn keep_strays(&self, ids: &[TopicIdPartition]) {
+        for id in ids {
+            self.change_stray(id, |stray| stray.is_over = false);
+            let stray = self.found.read().get(id).filter(|found| found.stray.is_some()).cloned();
+            if let Some(found) = stray {
+                self.store_marks(&found, vec![row(STRAY_KEPT, Some(1))], "cannot mark a former replica as kept");
+            }
+        }
+    }
+
+    /// The metadata contains a partition that was set aside.
+    pub(super) fn unmark(&self, found: &Found) {
+        let no_marks = vec![row(STRAY_SINCE, None), row(STRAY_KEPT, None), row(SECOND_COPY, None)];
+        self.store_marks(found, no_marks, "a partition that was set aside is in use again, but its mark could not be removed; the next start removes it");
+    }
+
+    fn store_marks(&self, found: &Found, state: Vec<StateRow>, failure: &'static str) {
+        let Some(store) = self.options.stores.get(found.store) else { return };
+        let PartitionRow { id, local_id, .. } = found.row;
+        let report = move |result: Result<(), StoreError>| {
+            if let Err(error) = result {
+                warn!(partition = %id, %error, "{failure}");
+            }
+        };
+        report(match &found.suspended {
+            // A move may have taken it to another log directory since.
+            Some(partition) => partition.log().store_rows(state),
+            None => store.submit(Write::State { local_id, state }, Durability::Written, Box::new(report)),
+        });
+    }
+
     /// Whether an earlier process may have set it aside. `ottla store strays --remove` goes only by that mark.
     pub(super) fn is_marked(&self, found: &Found) -> bool {
         let Some(store) = self.options.stores.get(found.store) else { return false };
@@ -346,7 +395,8 @@ impl ReplicaManager {
             let is_unassigned = image.partition(id).is_some() && !self.is_given(image, id);
             if is_unassigned
                 && found.row.log_end_offset > 0
-                && rows::read(&**store, found.row.local_id)?.number(SECOND_COPY).is_none()
+                && (found.suspended.is_some()
+                    || rows::read(&**store, found.row.local_id)?.number(SECOND_COPY).is_none())
             {
                 copies.push(*id);
             }
@@ -379,7 +429,7 @@ impl ReplicaManager {
             let due = found
                 .iter()
                 .filter(|(id, found)| is_due(found) && !self.is_given(image, id))
-                .filter(|(id, _)| accounts_for(image, id) && !is_offline(image, id));
+                .filter(|(id, _)| accounts_for(image, id) && !is_offline(image, id) && !self.may_get_back(image, id));
             due.map(|(id, found)| (*id, found.clone())).collect()
         };
         let mut removed = 0;
@@ -396,7 +446,14 @@ impl ReplicaManager {
                     continue;
                 }
             }
-            if !self.is_leader_intact(image, stray).await || !self.forget_stray(stray) {
+            if !self.is_leader_intact(image, stray).await {
+                continue;
+            }
+            if self.has_changed_since(image, id) {
+                self.has_suspended.notify_one();
+                continue;
+            }
+            if !self.forget_stray(stray) {
                 continue;
             }
             removed += 1;
@@ -410,6 +467,12 @@ impl ReplicaManager {
             info!(partition = %id, log_dir = %store.path().display(), "removed a partition that had been set aside");
         }
         Ok(removed)
+    }
+
+    /// The checks of all strays can take hours. Meanwhile the partition may have lost its new replicas.
+    fn has_changed_since(&self, image: &MetadataImage, id: &TopicIdPartition) -> bool {
+        let Some(now) = self.brokers.get().map(|brokers| brokers.cluster.image()) else { return false };
+        now.partition(id) != image.partition(id) || self.may_get_back(&now, id)
     }
 
     /// From now on no image can use it: a partition with this id is created again. False if it was used meanwhile.

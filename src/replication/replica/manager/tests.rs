@@ -383,6 +383,47 @@ async fn a_removed_replica_stays_while_its_partition_has_no_leader() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_removed_replica_stays_until_the_broker_has_the_newest_metadata() {
+    let mut world = World::new(1);
+    let id = with_a_record(&mut world).await.id();
+    let lease = Arc::clone(&world.replicas.options.lease);
+    lease.renew(tokio::time::Instant::now());
+    tokio::time::advance(Duration::from_secs(10)).await;
+
+    let state = PartitionState::new([2].into_iter().collect(), [2].into_iter().collect()).unwrap();
+    let state = PartitionState { leader_epoch: 1, partition_epoch: 1, ..state };
+    world.follow(&[Record::PartitionChanged { topic_id: id.topic_id, partition: 0, state }]).await;
+    assert_eq!(world.replicas.remove_strays(&world.image, 1, 0).await, Ok(0));
+    assert_eq!(world.replicas.unassigned_copies(&world.image), Ok(vec![id]));
+
+    lease.confirm(tokio::time::Instant::now());
+    assert_eq!(world.replicas.remove_strays(&world.image, 1, 0).await, Ok(1));
+    assert!(world.stored(0).is_empty());
+}
+
+#[tokio::test]
+async fn a_lower_minimum_commits_nothing_on_a_leader_that_the_same_image_deposes() {
+    let mut world = World::new(1);
+    let topic_id = Uuid::new_v4();
+    let led_by = |leader: BrokerId, epoch| {
+        let state = PartitionState::new([BROKER, 2].into_iter().collect(), [leader].into_iter().collect()).unwrap();
+        let state = PartitionState { leader, leader_epoch: epoch, partition_epoch: epoch, ..state };
+        Record::PartitionChanged { topic_id, partition: 0, state }
+    };
+    let minimum = |count| configured("records", "min.insync.replicas", count);
+    world.follow(&[created(topic_id, "records", 1), minimum("2"), led_by(BROKER, 1)]).await;
+
+    let partition = world.replicas.hosted(topic_id, 0).unwrap();
+    let records = build(&plain(&[1]));
+    let info = BatchInfo::new(0, &BatchView::parse(&records).unwrap().header, None);
+    let (_, written) = partition.append(records, &[info], AppendOrigin::Client, Acks::Leader, -1, None).unwrap();
+    written.done().await.unwrap();
+
+    world.follow(&[led_by(2, 2), minimum("1")]).await;
+    assert_eq!((partition.high_watermark(), partition.config().min_insync_replicas), (0, 1));
+}
+
 #[tokio::test]
 async fn a_stray_loses_its_mark_if_the_next_start_has_the_right_metadata() {
     let mut world = World::new(1);
