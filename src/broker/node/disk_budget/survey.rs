@@ -83,6 +83,11 @@ impl Survey {
         if self.asked_at.is_some_and(|at| at.elapsed() < OWN_COUNTS_FOR) {
             return true;
         }
+        // The disk had room for a while. Groups may have been reset since, so missing ones get their time again.
+        if self.asked_at.take_if(|at| at.elapsed() > 2 * PATIENCE).is_some() {
+            self.complete_at = Instant::now();
+        }
+
         let (own, is_own_complete) = self.ask_own().await;
         let is_complete = self.ask_others().await && is_own_complete;
         if is_complete {
