@@ -109,6 +109,10 @@ impl Bucket {
 
     /// From memory, if it was used lately.
     pub async fn footer(&self, id: TopicIdPartition, segment: &Segment) -> Result<Arc<Footer>, BucketError> {
+        // A hole has the random number of the lost segment, whose footer may still be in memory.
+        if segment.is_hole() {
+            return Err(BucketError::Missing { key: segment.key(id) });
+        }
         let cell = self.footers.cell(id, segment);
         cell.get_or_try_init(|| async { self.download_footer(id, segment).await.map(Arc::new) }).await.cloned()
     }
