@@ -306,12 +306,13 @@ impl Fetch<'_> {
         }
         let max_bytes = self.max_bytes();
         let mut memory = self.broker.read_memory.reserve_share(max_bytes.max(1), RUN_TARGET_BYTES).await;
-        let mut taken = self.take_with(&memory, max_bytes, readable, answers).await;
+        let mut taken = self.take_with(memory.bytes(), max_bytes, readable, answers).await;
         if let Err(needed) = taken {
             // One batch is larger than its share of the memory. Nothing is locked while this waits for memory.
             drop(memory);
             memory = self.broker.read_memory.reserve(needed).await;
-            taken = self.take_with(&memory, max_bytes, readable, answers).await;
+            // It gets at most the whole budget, and the batch may be larger.
+            taken = self.take_with(needed.max(memory.bytes()), max_bytes, readable, answers).await;
         }
         let bytes: usize = answers.values().flat_map(|partition| &partition.records).map(Bytes::len).sum();
         memory.shrink_to(bytes);
@@ -324,7 +325,7 @@ impl Fetch<'_> {
     /// The number of bytes that the first batch needs.
     async fn take_with(
         &self,
-        memory: &Reservation,
+        memory_bytes: usize,
         max_bytes: usize,
         readable: &[Readable],
         answers: &mut HashMap<PartitionId, SharePartitionReply>,
@@ -339,7 +340,7 @@ impl Fetch<'_> {
                 break;
             }
             let wish = Wish { max_records: most - records, batch_size, exactly };
-            let left = memory.bytes().saturating_sub(bytes);
+            let left = memory_bytes.saturating_sub(bytes);
             let (member_id, limits) = (&self.member.member_id, &self.delivery.limits);
             let leaders = &self.broker.share_groups.leaders;
             let taken = leaders.take(&one.led, member_id, &wish, max_bytes - bytes, left, limits).await;
