@@ -188,7 +188,6 @@ impl GroupShard {
             name: name.clone(),
             partitions: partitions.map(|partition| fetch(name, id, partition)).collect(),
         };
-        let any = Uuid::nil();
         Ok(match &request.topics {
             Some(topics) => {
                 topics.iter().map(|t| fetch_topic(&t.name, &t.topic_id, &mut t.partitions.iter().copied())).collect()
@@ -196,7 +195,9 @@ impl GroupShard {
             None if !known => Vec::new(),
             None => {
                 let all = self.offsets.group(group_id).into_iter().flatten();
-                all.map(|(name, partitions)| fetch_topic(name, &any, &mut partitions.keys().copied())).collect()
+                let topics = self.environment.topics();
+                let id_of = |name: &str| topics.topic_id(name).unwrap_or_default();
+                all.map(|(name, partitions)| fetch_topic(name, &id_of(name), &mut partitions.keys().copied())).collect()
             }
         })
     }
