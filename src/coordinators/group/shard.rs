@@ -132,6 +132,8 @@ pub struct GroupShard {
     loss_mark: Option<OffsetKey>,
     /// No retention of offsets begins before this time.
     adopted_at_ms: Option<i64>,
+    /// By group and topic: since when a group with members has offsets of a topic, but no subscriber for it.
+    unsubscribed_since_ms: HashMap<(Arc<str>, Arc<str>), i64>,
 }
 
 fn millis(ms: i32) -> Duration {
@@ -159,6 +161,7 @@ impl GroupShard {
             has_unmarked_loss: false,
             loss_mark: None,
             adopted_at_ms: None,
+            unsubscribed_since_ms: HashMap::default(),
         }
     }
 

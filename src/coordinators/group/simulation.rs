@@ -152,11 +152,12 @@ pub struct MemberSim {
     pub instance: Option<Arc<str>>,
     pub session_ms: i32,
     pub rebalance_ms: i32,
+    pub topic: &'static str,
 }
 
 impl MemberSim {
     pub fn new() -> Self {
-        Self { id: "".into(), instance: None, session_ms: 10_000, rebalance_ms: 60_000 }
+        Self { id: "".into(), instance: None, session_ms: 10_000, rebalance_ms: 60_000, topic: "topic" }
     }
 
     fn join_request(&self) -> JoinRequest {
@@ -167,7 +168,7 @@ impl MemberSim {
             client_id: "client".into(),
             client_host: "/127.0.0.1".into(),
             protocol_type: "consumer".into(),
-            protocols: vec![Protocol { name: "range".into(), metadata: subscription(&["topic"]) }],
+            protocols: vec![Protocol { name: "range".into(), metadata: subscription(&[self.topic]) }],
             session_timeout_ms: self.session_ms,
             rebalance_timeout_ms: self.rebalance_ms,
             reason: None,
@@ -612,6 +613,29 @@ async fn offsets_expire_and_empty_groups_go() {
     assert_eq!(world.committed().await, -1);
     world.fail_over().await;
     assert_eq!(world.state().await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_offset_outlasts_a_short_absence_of_its_subscriber() {
+    let world = World::new(GroupConfig { initial_rebalance_delay_ms: 0, ..GroupConfig::default() }).await;
+    let member_of = |topic| MemberSim { session_ms: 1_800_000, topic, ..MemberSim::new() };
+    let stay = async |joined: &JoinReply, days: u32| {
+        for _ in 0..days * 24 * 6 {
+            tokio::time::sleep(Duration::from_secs(600)).await;
+            assert_eq!(world.heartbeat(joined).await, Ok(()));
+        }
+    };
+    let first = world.stable_with_one(&mut member_of("topic")).await;
+    world.coordinator.commit_offsets(commit_request(GROUP, &first.member_id, first.generation, 42)).await.unwrap();
+    stay(&first, 8).await;
+
+    let leaving = LeavingMember { member_id: first.member_id.clone(), instance_id: None, reason: None };
+    assert_eq!(world.coordinator.leave(GROUP, vec![leaving]).await, Ok(vec![Ok(())]));
+    let second = world.stable_with_one(&mut member_of("other")).await;
+    stay(&second, 6).await;
+    assert_eq!(world.committed().await, 42);
+    stay(&second, 2).await;
+    assert_eq!(world.committed().await, -1);
 }
 
 #[tokio::test(start_paused = true)]

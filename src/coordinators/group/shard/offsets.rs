@@ -289,6 +289,7 @@ impl GroupShard {
         let is_too_early = self.adopted_at_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < retention_ms);
         let mut group_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         group_ids.sort();
+        self.note_unsubscribed(effects.now_ms);
         for group_id in group_ids {
             let Some(group) = self.groups.get(&group_id) else { continue };
             if matches!(group, Group::Share(_)) {
@@ -301,9 +302,12 @@ impl GroupShard {
                 _ if is_too_early => false,
                 None => false,
                 Some(from) => {
-                    let (expired, all) = self
-                        .offsets
-                        .expired(&group_id, from, retention_ms, now_ms, |topic| group.is_subscribed_to(topic));
+                    let is_in_use = |topic: &str| {
+                        let since_ms = || self.unsubscribed_since_ms.get(&(Arc::clone(&group_id), topic.into()));
+                        group.is_subscribed_to(topic)
+                            || since_ms().is_some_and(|ms| now_ms.saturating_sub(*ms) < retention_ms)
+                    };
+                    let (expired, all) = self.offsets.expired(&group_id, from, retention_ms, now_ms, is_in_use);
                     self.metrics.expired.increment(expired.len() as u64);
                     self.remove_offsets(expired, true, effects);
                     all
@@ -315,6 +319,20 @@ impl GroupShard {
             effects.cut();
         }
         self.expire_later(effects);
+    }
+
+    /// A topic's only subscriber may just be restarting, and many clients do not commit an unchanged offset again. So the
+    /// retention begins at the first check that misses it. A new coordinator begins anew.
+    fn note_unsubscribed(&mut self, now_ms: i64) {
+        let before = std::mem::take(&mut self.unsubscribed_since_ms);
+        for (group_id, group) in self.groups.iter().filter(|(_, group)| !group.state().is_empty()) {
+            let topics = self.offsets.group(group_id).into_iter().flat_map(|topics| topics.keys());
+            for topic in topics.filter(|topic| !group.is_subscribed_to(topic)) {
+                let key = (Arc::clone(group_id), Arc::clone(topic));
+                let since_ms = before.get(&key).copied().unwrap_or(now_ms);
+                self.unsubscribed_since_ms.insert(key, since_ms);
+            }
+        }
     }
 
     pub(super) fn expire_later(&self, effects: &mut GroupEffects) {
