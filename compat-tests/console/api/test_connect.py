@@ -109,6 +109,16 @@ def test_an_edit_keeps_the_secrets_and_shows_none(console: Api) -> None:
     assert "hush" not in f"{preview}{refusal}{console.node.log}"
 
 
+def test_the_mask_never_replaces_a_secret(console: Api) -> None:
+    config = PLAIN | dict.fromkeys(SECRETS)
+    Worker.saved.clear()
+    console.ask("POST", "connectors/db/config", {"config": config | {"pin": " [hidden]\n"}})
+    refusal = console.ask("POST", "connectors/db/config", {"config": config | {"connection.url": "[hidden]&ssl=true"}})
+    saved, Worker.saved = Worker.saved, []
+    assert saved == [PLAIN | SECRETS]
+    assert refusal[0] == 400 and "connection.url has [hidden] inside" in refusal[1]["message"]
+
+
 def test_a_name_stays_a_name(console: Api, api: Api) -> None:
     Worker.paths.clear()
     assert [console.ask("GET", "connectors/-", name=name)[0] for name in ("..", "a/../b", "a?b c")] == [400, 400, 503]

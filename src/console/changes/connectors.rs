@@ -87,7 +87,7 @@ async fn complete(
     new.insert("name".to_owned(), Some(name.to_owned()));
 
     let mut kept = BTreeSet::new();
-    for (key, value) in new.iter_mut().filter(|(_, value)| value.as_deref().is_none_or(|text| text == HIDDEN)) {
+    for (key, value) in new.iter_mut().filter(|(_, value)| value.as_deref().is_none_or(|text| text.trim() == HIDDEN)) {
         let missing = || FaultKind::Invalid.because(format!("{key} has no old value for this {CLASS}: enter one"));
         *value = old.get(key).filter(|_| may_keep).ok_or_else(missing)?.clone();
         kept.insert(key.clone());
@@ -108,6 +108,11 @@ async fn complete(
             |config: &Config| config.get(key)?.clone().map(|value| if is_secret { HIDDEN.into() } else { value });
         // An equal secret is listed too. Otherwise a preview would confirm a guess.
         if is_secret || old.get(key) != new.get(key) {
+            // The mask would be stored in place of the secret, and the preview would not show that.
+            if new.get(key).and_then(Option::as_deref).is_some_and(|text| text.contains(HIDDEN)) {
+                let why = format!("{key} has {HIDDEN} inside its value: enter the whole value, or only {HIDDEN}");
+                return Err(FaultKind::Invalid.because(why));
+            }
             change.effect(key, shown(old), shown(new), "");
         }
     }
