@@ -35,6 +35,10 @@ impl Message {
         self.schema.decode(&payload).map_err(|why| format!("it is no {}: {why}", self.name))
     }
 
+    pub fn has_unknown_fields(&self, bytes: &[u8]) -> bool {
+        self.schema.has_unknown_fields(&[self.indexes.as_slice(), bytes].concat())
+    }
+
     pub fn encode(&self, json: &str) -> Result<Vec<u8>, String> {
         let payload = self.schema.encode(json, Some(&self.name));
         let payload = payload.map_err(|why| format!("the text is no {}: {why}", self.name))?;

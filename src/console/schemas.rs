@@ -165,9 +165,9 @@ impl Schemas {
     /// Whether the original has Protobuf fields that its JSON lacks, because the schema does not know them.
     pub fn loses_fields(&mut self, draft: Draft<'_>) -> bool {
         let Some(original) = draft.original else { return false };
-        let Ok(old) = self.decode(draft.part, original, draft.header, Notation::Readable) else { return false };
-        let unchanged = Draft { json: &old.json, message: None, ..draft };
-        old.message.is_some() && self.encode(unchanged).is_ok_and(|again| again.len() < original.len())
+        let framed = [draft.header.unwrap_or_default(), original].concat();
+        let Ok((id, payload)) = unframe(&framed) else { return false };
+        self.get(draft.part, id).is_ok_and(|(_, schema)| schema.has_unknown_fields(payload))
     }
 
     /// Why records may have stayed undecoded although their schema exists.

@@ -29,18 +29,20 @@ impl From<&str> for Json {
 
 impl Json {
     pub fn parse(text: &str) -> Result<Self, SchemaError> {
-        Parser { text, rest: text, comments: false }.document()
+        Parser { text, rest: text, comments: false, unique_keys: false }.document()
     }
 
     pub fn parse_with_comments(text: &str) -> Result<Self, SchemaError> {
-        Parser { text, rest: text, comments: true }.document()
+        Parser { text, rest: text, comments: true, unique_keys: false }.document()
     }
 
     pub fn parse_value(text: &str) -> Result<Self, ValueError> {
-        Self::parse(text).map_err(|error| match error {
-            SchemaError::Invalid(problem) => ValueError::new(problem),
-            SchemaError::TooLarge(_) => Exceeded::Depth(MAX_DEPTH).into(),
-        })
+        Self::parse(text).map_err(value_error)
+    }
+
+    /// Refuses a key that is given twice, because one value would be lost. Stored schemas and records may have such keys.
+    pub fn parse_to_encode(text: &str) -> Result<Self, ValueError> {
+        Parser { text, rest: text, comments: false, unique_keys: true }.document().map_err(value_error)
     }
 
     pub fn get(&self, key: &str) -> Option<&Self> {
@@ -114,6 +116,29 @@ impl Json {
     }
 }
 
+fn value_error(error: SchemaError) -> ValueError {
+    match error {
+        SchemaError::Invalid(problem) => ValueError::new(problem),
+        SchemaError::TooLarge(_) => Exceeded::Depth(MAX_DEPTH).into(),
+    }
+}
+
+/// The digits without a sign or leading zeros, and the power of ten of the last one.
+pub fn decimal(number: &str) -> Option<(String, i64)> {
+    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = format!("{:0>1}", format!("{whole}{fraction}").trim_start_matches(['-', '0']));
+    Some((digits, i64::from(exponent.parse::<i32>().ok()?) - fraction.len() as i64))
+}
+
+/// As [`decimal`], without zeros at the end. So all spellings of a number give the same result.
+pub fn reduced(number: &str) -> Option<(String, i64)> {
+    let (digits, last_power) = decimal(number)?;
+    let kept = digits.trim_end_matches('0');
+    let power = if kept.is_empty() { 0 } else { last_power + (digits.len() - kept.len()) as i64 };
+    Some((kept.to_owned(), power))
+}
+
 impl fmt::Display for Json {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let comma = |index| if index == 0 { "" } else { "," };
@@ -167,6 +192,7 @@ struct Parser<'a> {
     text: &'a str,
     rest: &'a str,
     comments: bool,
+    unique_keys: bool,
 }
 
 impl Parser<'_> {
@@ -216,6 +242,9 @@ impl Parser<'_> {
                 let key = self.string()?;
                 if !self.eat(":") {
                     return Err(self.expected("':'"));
+                }
+                if self.unique_keys && object.contains_key(&key) {
+                    return Err(invalid(format!("the key '{}' is given twice: remove one", shortened(&key))));
                 }
                 object.insert(key, self.value(depth + 1)?);
             }

@@ -305,6 +305,13 @@ impl Schema {
         schema.split_message(payload).map(|(name, rest)| (Some(name), rest))
     }
 
+    /// Whether a Protobuf payload has fields, at any depth, that [`Self::decode`] leaves out. It is false for a payload
+    /// that does not fit the schema.
+    pub fn has_unknown_fields(&self, payload: &[u8]) -> bool {
+        let Parsed::Protobuf(schema) = &self.parsed else { return false };
+        check_value_size(payload).and_then(|()| schema.has_unknown_fields(payload)).unwrap_or(false)
+    }
+
     /// What stands before the bytes of this Protobuf message in a payload.
     pub fn message_indexes(&self, message: &str) -> Result<Vec<u8>, ValueError> {
         let Parsed::Protobuf(schema) = &self.parsed else { return Err(ValueError::new("the schema is not Protobuf")) };
@@ -323,7 +330,7 @@ impl Schema {
         match &self.parsed {
             Parsed::Avro(avro) => avro.encode(json, notation),
             Parsed::Json(schema) => {
-                let payload = Json::parse_value(json)?.to_string().into_bytes();
+                let payload = Json::parse_to_encode(json)?.to_string().into_bytes();
                 schema.validate(&payload).map(|()| payload)
             }
             Parsed::Protobuf(schema) => schema.encode(json, message),

@@ -118,9 +118,7 @@ impl Encoder {
         let message =
             messages.find(|message| message.ok().is_none_or(|one| one.name == name)).ok_or_else(unknown)??;
 
-        if let Some(Blob(old)) = original
-            && message.decode(&old).and_then(|json| message.encode(&json)).is_ok_and(|again| again.len() < old.len())
-        {
+        if original.is_some_and(|old| message.has_unknown_fields(&old.0)) {
             self.warnings.insert(LOST_FIELDS.to_owned());
         }
         message.encode(json)

@@ -1,23 +1,27 @@
 //! Turns JSON into Avro's binary encoding.
 
+use std::fmt::LowerExp;
+use std::str::FromStr;
+
 use indexmap::IndexMap;
 
 use super::logical::Logical;
 use super::{Avro, Field, Kind, TypeId, split_name};
-use crate::json::{Json, Object};
+use crate::json::{Json, Object, reduced};
 use crate::limits::{Budget, Exceeded, MAX_VALUE_BYTES, shortened};
 use crate::wire::put_zigzag;
 use crate::{Notation, ValueError};
 
 impl Avro {
     pub fn encode(&self, json: &str, notation: Notation) -> Result<Vec<u8>, ValueError> {
-        let value = Json::parse_value(json)?;
+        let value = Json::parse_to_encode(json)?;
         let plain = self.to_plain(self.root, &value, notation)?;
         if let (Kind::Bytes, Some(bytes)) = (&self.types[self.root].kind, latin1(plain.as_ref().unwrap_or(&value))) {
             // Confluent's serializers write the schema "bytes" without a length.
             return Ok(bytes);
         }
-        let mut encoder = Encoder { avro: self, out: Vec::new(), notation, budget: Budget::for_value(json.len()) };
+        let budget = Budget::for_value(json.len());
+        let mut encoder = Encoder { avro: self, out: Vec::new(), notation, budget, is_in_default: false };
         encoder.value(self.root, &value, 0)?;
         Ok(encoder.out)
     }
@@ -32,6 +36,7 @@ struct Encoder<'a> {
     out: Vec<u8>,
     notation: Notation,
     budget: Budget,
+    is_in_default: bool,
 }
 
 impl Encoder<'_> {
@@ -115,12 +120,14 @@ impl Encoder<'_> {
     /// A schema has its defaults in Avro's own notation, in which the decimal "0" is the byte 48.
     fn default(&mut self, id: TypeId, value: &Json, depth: usize) -> Result<(), ValueError> {
         let notation = std::mem::replace(&mut self.notation, Notation::Plain);
+        let was_in_default = std::mem::replace(&mut self.is_in_default, true);
         let outcome = self.value(id, value, depth);
+        self.is_in_default = was_in_default;
         self.notation = notation;
         outcome
     }
 
-    /// Takes the branch that the value names, or else the first that fits.
+    /// Takes the branch that the value names, or else the first that fits. Branches that round come last.
     fn union(&mut self, branches: &[TypeId], value: &Json, depth: usize) -> Result<(), ValueError> {
         self.budget.spend(branches.len() / 16)?;
         let avro = self.avro;
@@ -130,9 +137,18 @@ impl Encoder<'_> {
             let index = names().position(|name| name == label);
             Some((index.or_else(|| names().position(|name| split_name(name).1 == label))?, inner))
         });
+
+        let mut order = Vec::from_iter(0..branches.len());
+        // Avro's specification gives a default to the first branch that fits.
+        if let Json::Number(number) = value
+            && !self.is_in_default
+        {
+            order.sort_by_cached_key(|index| Rounding::of(&avro.types[branches[*index]].kind, number));
+        }
+
         let start = self.out.len();
         let mut closest = None;
-        for (index, value) in labelled.into_iter().chain((0..branches.len()).map(|index| (index, value))) {
+        for (index, value) in labelled.into_iter().chain(order.into_iter().map(|index| (index, value))) {
             self.count(index);
             let Err(error) = self.value(branches[index], value, depth) else { return Ok(()) };
             // A limit is no reason to try the next branch.
@@ -156,9 +172,37 @@ fn latin1(value: &Json) -> Option<Vec<u8>> {
     value.as_str()?.chars().map(|c| u8::try_from(c).ok()).collect()
 }
 
-fn float<T: std::str::FromStr>(value: &Json) -> Option<T> {
+fn float<T: FromStr + Copy + Into<f64>>(value: &Json) -> Option<T> {
     match value.as_str() {
         Some(word @ ("NaN" | "Infinity" | "-Infinity")) => word.parse().ok(),
-        _ => value.as_number(),
+        // A number that is too large parses as infinity.
+        _ => value.as_number::<T>().filter(|number| Into::<f64>::into(*number).is_finite()),
     }
+}
+
+/// What a type does to a number that it takes. The least harm is first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Rounding {
+    Exact,
+    ToDouble,
+    ToFloat,
+}
+
+impl Rounding {
+    fn of(kind: &Kind, number: &str) -> Self {
+        match kind {
+            Kind::Float if !holds::<f32>(number) => Self::ToFloat,
+            Kind::Double if !holds::<f64>(number) => Self::ToDouble,
+            _ => Self::Exact,
+        }
+    }
+}
+
+/// No binary number is exactly 0.1. So for a fraction it is enough that a reader sees the same digits.
+fn holds<T: FromStr + LowerExp>(number: &str) -> bool {
+    let Ok(stored) = number.parse::<T>() else { return false };
+    let given = reduced(number);
+    let is_fraction = given.as_ref().is_some_and(|(_, power)| *power < 0);
+    // A double has 767 digits at most.
+    (is_fraction && reduced(&format!("{stored:e}")) == given) || reduced(&format!("{stored:.766e}")) == given
 }

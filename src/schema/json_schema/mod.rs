@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 
 use indexmap::IndexMap;
 
-use crate::json::Json;
+use crate::json::{Json, decimal};
 pub use compare::compare;
 
 /// A place in [`JsonSchema::nodes`]. Only the parser makes them, so each is valid.
@@ -93,14 +93,6 @@ pub fn canonical(mut document: Json) -> String {
         }
     });
     document.to_string()
-}
-
-/// The digits without a sign or leading zeros, and the power of ten of the last one.
-fn decimal(number: &str) -> Option<(String, i64)> {
-    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let digits = format!("{:0>1}", format!("{whole}{fraction}").trim_start_matches(['-', '0']));
-    Some((digits, i64::from(exponent.parse::<i32>().ok()?) - fraction.len() as i64))
 }
 
 fn big_decimal(number: &str) -> Option<String> {

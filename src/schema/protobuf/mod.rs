@@ -9,6 +9,7 @@ mod compare;
 mod descriptor;
 mod escape;
 mod from_descriptor;
+mod loss;
 mod meta;
 mod names;
 mod normalize;

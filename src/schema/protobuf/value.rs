@@ -7,8 +7,8 @@ use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::WireType;
 use prost_reflect::{Cardinality, DynamicMessage, FileDescriptor, Kind, MessageDescriptor, SerializeOptions, Syntax};
 
-use super::Protobuf;
 use super::names::join;
+use super::{Protobuf, loss};
 use crate::ValueError;
 use crate::json::Json;
 use crate::limits::{Budget, Exceeded, MAX_PROTOBUF_VALUE_DEPTH, MAX_VALUE_BYTES, shortened};
@@ -57,6 +57,12 @@ impl Protobuf {
         String::from_utf8(out.0).map_err(ValueError::new)
     }
 
+    pub fn has_unknown_fields(&self, payload: &[u8]) -> Result<bool, ValueError> {
+        let mut input = Input(payload);
+        let message = read(&self.indexed_message(&mut input)?, input.0)?;
+        Ok(loss::has_unknown_fields(&message, 0))
+    }
+
     fn named_message(&self, name: Option<&str>) -> Result<MessageDescriptor, ValueError> {
         let file = self.main_descriptor()?;
         let by_name = |name: &str| file.parent_pool().get_message_by_name(name).filter(|it| it.parent_file() == file);
@@ -74,11 +80,13 @@ impl Protobuf {
 
     pub fn encode(&self, json: &str, name: Option<&str>) -> Result<Vec<u8>, ValueError> {
         let message = self.named_message(name)?;
-        let value = Json::parse_value(json)?;
+        let value = Json::parse_to_encode(json)?;
         if levels(&value) > MAX_PROTOBUF_VALUE_DEPTH {
             return Err(Exceeded::Depth(MAX_PROTOBUF_VALUE_DEPTH).into());
         }
         let encoded = from_json(&message, json).map_err(|error| locate(&message, &value).unwrap_or(error))?;
+        loss::check_message(&message, &value)?;
+
         let mut payload = indexes_of(&message);
         payload.extend(encoded.encode_to_vec());
         // The library does not check for required fields.

@@ -90,3 +90,34 @@ fn values_keep_their_digits_and_errors_name_the_field() {
     assert_eq!(schema.validate(&[0, 1, 4, 0, 0, 0]), Ok(()));
     assert_eq!(avro("'bytes'").encode("\"aÿ\"", None).unwrap(), b"a\xff");
 }
+
+#[test]
+fn a_union_prefers_the_branch_that_keeps_a_number() {
+    for (branches, number, wanted) in [
+        ("['null','float','long']", "16777217", "long"),
+        ("['null','float','long']", "1073741800", "long"),
+        ("['null','float','long']", "1073741824", "float"),
+        ("['double','long']", "9007199254740993", "long"),
+        ("['float','double']", "3.141592653589793", "double"),
+        ("['float','double']", "3.14159265358979323846", "double"),
+        ("['float','double']", "1e39", "double"),
+        ("['float','double']", "0.10", "float"),
+        ("['float','double']", "0", "float"),
+        ("['float','double']", "{'float':16777217}", "float"),
+        ("['null','float']", "16777217", "float"),
+    ] {
+        let schema = avro(branches);
+        let shown = schema.decode(&schema.encode(&quotes(number), None).unwrap()).unwrap();
+        assert!(shown.contains(wanted), "{number} in {branches} is {shown}");
+    }
+    let with_default = avro(&record("{'name':'n','type':['float','long'],'default':16777217}"));
+    assert_eq!(with_default.encode("{}", None).unwrap()[0], 0);
+}
+
+#[test]
+fn a_number_does_not_become_infinity() {
+    assert_says(avro("'float'").encode("1e39", None), "expected float");
+    assert_says(avro("'double'").encode("-1e999", None), "expected double");
+    assert_eq!(avro("'float'").encode("3.4028235E38", None).unwrap(), f32::MAX.to_le_bytes());
+    assert_eq!(avro("'float'").encode(&quotes("'Infinity'"), None).unwrap(), f32::INFINITY.to_le_bytes());
+}

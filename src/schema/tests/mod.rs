@@ -62,3 +62,16 @@ fn threads_can_share_a_schema() {
     let schema = std::sync::Arc::new(parse(Format::Avro, "'int'"));
     assert_eq!(std::thread::spawn(move || schema.decode(&[3])).join().unwrap().unwrap(), "-2");
 }
+
+#[test]
+fn only_encoding_refuses_a_key_that_is_given_twice() {
+    let twice = quotes("{'a':1,'a':2}");
+    let json = parse(Format::Json, "{'type':'string','type':'object'}");
+    assert_eq!(json.decode(twice.as_bytes()).unwrap(), quotes("{'a':2}"));
+    assert_eq!(json.validate(twice.as_bytes()), Ok(()));
+
+    let avro = parse(Format::Avro, "{'type':'map','values':'string','values':'int'}");
+    for schema in [json, avro, parse(Format::Protobuf, "message M { optional int32 a = 1; }")] {
+        assert_says(schema.encode(&twice, None), "'a' is given twice");
+    }
+}

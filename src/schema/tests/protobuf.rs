@@ -159,3 +159,49 @@ fn indexes_name_the_message() {
     assert_eq!(schema.decode(&payload).unwrap(), quotes("{'orderId':'9007199254740993','lines':{}}"));
     assert_says(schema.validate(&[2, 2]), "indexes");
 }
+
+const NESTED: &str = "import 'google/protobuf/wrappers.proto';
+    message M { int64 order_id = 1; repeated M list = 2; map<int32, M> by_id = 3;
+    google.protobuf.Any any = 4; google.protobuf.UInt64Value count = 5; google.protobuf.Value free = 6; }";
+
+#[test]
+fn a_field_is_not_taken_under_two_names() {
+    let schema = proto3(NESTED);
+    let encode = |json: &str| schema.encode(&quotes(json), None);
+    assert_says(encode("{'list':[{'order_id':1,'orderId':2}]}"), "'list[0].orderId': it is given twice");
+    assert_says(encode("{'any':{'@type':'a/M','order_id':1,'orderId':2}}"), "given twice");
+    assert_says(encode("{'byId':{'1':{},'01':{}}}"), "given twice");
+    assert!(encode("{'free':{'number_value':1,'numberValue':2}}").is_ok());
+}
+
+#[test]
+fn a_large_integer_is_exact_or_refused() {
+    let schema = proto3(NESTED);
+    let encode = |json: &str| schema.encode(&quotes(json), None);
+    for json in [
+        "{'orderId':9007199254740993.0}",
+        "{'orderId':-9223372036854775809}",
+        "{'orderId':9223372036854775808.0}",
+        "{'count':18446744073709551616}",
+        "{'byId':{'1':{'orderId':9007199254740993e0}}}",
+        "{'any':{'@type':'a/google.protobuf.UInt64Value','value':9007199254740993.0}}",
+    ] {
+        assert_says(encode(json), "expected an integer");
+    }
+    for (number, digits) in [("1e18", "1000000000000000000"), ("-5.0", "-5"), ("-0.0", "0")] {
+        let wanted = encode(&format!("{{'orderId':'{digits}'}}")).unwrap();
+        assert_eq!(encode(&format!("{{'orderId':{number}}}")).unwrap(), wanted);
+    }
+    assert!(encode("{'orderId':-9223372036854775808,'count':18446744073709551615}").is_ok());
+}
+
+#[test]
+fn unknown_fields_are_found_at_any_depth() {
+    let schema = proto3(NESTED);
+    // The field has the number 15, and the value 1.
+    assert!(schema.has_unknown_fields(b"\0\x78\x01"));
+    assert!(schema.has_unknown_fields(b"\0\x12\x02\x78\x01"));
+    assert!(schema.has_unknown_fields(b"\0\x1a\x06\x08\x01\x12\x02\x78\x01"));
+    assert!(schema.has_unknown_fields(b"\0\x22\x09\x0a\x03a/M\x12\x02\x78\x01"));
+    assert!(!schema.has_unknown_fields(b"\0\x08\0\x12\x02\x08\x01"));
+}
