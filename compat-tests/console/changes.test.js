@@ -131,6 +131,19 @@ test("by keys: send again, and edit a copy without a change to the other bytes",
   );
 });
 
+test("a header that is shown as hex is edited as hex", async () => {
+  await producer.send({ topic: "traces", messages: [{ value: "v", headers: { raw: Buffer.from([254, 1]) } }] });
+  await jumpTo("traces");
+  await visitor.press("j", "Enter");
+  await visitor.sees("Send again");
+  await visitor.press("e");
+  await visitor.fill({ Headers: "raw=fe0" });
+  await visitor.sees("2 hex digits", "dialog");
+  await visitor.fill({ Headers: "raw=FE 02" });
+  await visitor.submit(/traces/);
+  assert.deepEqual((await broker.read("traces", 2))[1].headers, { raw: Buffer.from([254, 2]) });
+});
+
 test("by keys: dead letters go back in their order", async () => {
   await admin.createTopics({ topics: [{ topic: "jobs" }] });
   const headers = { "kafka_dlt-original-topic": "jobs" };
@@ -228,6 +241,7 @@ test("by keys: page through a topic, empty it and delete it, but only with its n
   await visitor.sees("Preview", "dialog");
   while (!(await page.getByLabel("to confirm").and(page.locator(":focus")).count())) await visitor.press("Tab");
   await visitor.type("drafts");
+  await write("drafts");
   await visitor.submit(/delete-records/);
   assert.equal((await admin.fetchTopicOffsets("drafts"))[0].low, "70");
   await visitor.press("D");

@@ -38,6 +38,31 @@ def test_the_life_of_a_topic(api: Api, change: Change, name: str) -> None:
     assert partitions() == {similar: 1}
 
 
+def test_emptying_keeps_what_came_after_its_preview(api: Api, name: str) -> None:
+    api.create(name, 2)
+    at = f"topics/{name}/empty"
+    api.produce(name, [{"value": "old", "partition": 0}])
+    positions = api.ok("POST", at, {}, dry_run="true")["positions"]
+    api.produce(name, ({"value": "new", "partition": index} for index in range(2)))
+
+    for wrong in ({"before_offset": 1}, {"partitions": [0]}, {"positions": [positions[0] | {"topic": "other"}]}):
+        assert api.ask("POST", at, {"positions": positions} | wrong)[0] == 400, wrong
+    api.ok("POST", at, {"positions": positions})
+    assert [api.consume(name, index) for index in range(2)] == [[(None, b"new", [])]] * 2
+
+
+def test_emptying_refuses_an_offset_that_is_negative_or_beyond_the_end(api: Api, name: str) -> None:
+    api.create(name, 2)
+    at = f"topics/{name}/empty"
+    api.produce(name, ({"value": "v", "partition": index} for index in (0, 0, 0, 1)))
+
+    for wrong in ({"before_offset": -1}, {"before_offset": 4}, {"before_offset": 2, "partitions": [0, 1]}):
+        assert api.ask("POST", at, wrong)[0] == 400, wrong
+    assert api.ok("POST", at, {"before_offset": 3, "partitions": [0]}, dry_run="true")["warnings"] == []
+    assert "outside of a partition" in api.ok("POST", at, {"before_offset": 2})["warnings"][0]
+    assert [len(api.consume(name, index)) for index in range(2)] == [1, 0]
+
+
 def test_wrong_changes_and_previews_change_nothing(api: Api, name: str) -> None:
     api.create(name, 2, configs={"cleanup.policy": "compact"})
     at = f"topics/{name}"

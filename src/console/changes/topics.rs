@@ -12,14 +12,17 @@ use kafka_protocol::messages::{
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::command::Command;
 use super::{Change, Plan};
 use crate::api::request::access::Resource;
 use crate::client::admin::{text, topic_name};
+use crate::cluster::Topic;
 use crate::fault::{check, only};
 use crate::groups::{self, GroupRow};
 use crate::nodes::{REQUEST_TIMEOUT_MS, Task};
+use crate::search::Position;
 use crate::search::count::{self, Amount, Spans};
 use crate::security::acl::Operation;
 use crate::topics::{self, Logs};
@@ -136,20 +139,70 @@ pub async fn add_partitions(visit: &Visit, name: String, wanted: PartitionCount)
 pub struct Emptying {
     partitions: Option<BTreeSet<i32>>,
     before_offset: Option<i64>,
+    /// Those of a preview, so that newer records stay.
+    positions: Option<Vec<Position>>,
+}
+
+impl Emptying {
+    /// The wanted start of each partition. `None` is its end.
+    fn starts(&self, topic: &Topic) -> Result<BTreeMap<i32, Option<i64>>, Fault> {
+        let Some(positions) = &self.positions else {
+            let partitions = self.partitions.clone().unwrap_or_else(|| (0..topic.partition_count()).collect());
+            return Ok(partitions.into_iter().map(|partition| (partition, self.before_offset)).collect());
+        };
+
+        let has_other_topic = positions.iter().any(|one| one.topic != topic.name);
+        if has_other_topic || self.partitions.is_some() || self.before_offset.is_some() {
+            let why = format!("send only positions of topic {}, and no partitions or before_offset", topic.name);
+            return Err(FaultKind::Invalid.because(why));
+        }
+        Ok(positions.iter().map(|one| (one.partition, Some(one.offset))).collect())
+    }
+
+    /// The offsets to delete, and a warning if that is not what was asked for.
+    fn spans(&self, topic: &Topic, logs: &Logs) -> Result<(Spans, Option<&'static str>), Fault> {
+        let mut spans = Spans::new();
+        let mut warning = None;
+        let mut beyond_end = Vec::new();
+        for (partition, start) in self.starts(topic)? {
+            let log = logs.get(partition)?;
+            let wanted = start.unwrap_or(log.end_offset);
+            if wanted < 0 {
+                return Err(FaultKind::Invalid.because(format!("offset {wanted} is negative: name 0 or more")));
+            }
+            if wanted > log.end_offset {
+                beyond_end.push((partition, wanted, log.end_offset));
+            }
+
+            let offset = wanted.min(log.end_offset).max(log.start_offset);
+            if offset != wanted {
+                warning = Some("An offset outside of a partition becomes its start or its end.");
+            }
+            spans.insert(partition, log.start_offset..offset);
+        }
+
+        // Kafka refuses each of these. But one offset for a whole topic may well be beyond its shorter partitions.
+        let is_named = self.partitions.is_some() || self.positions.is_some();
+        match beyond_end.first() {
+            Some((partition, wanted, end)) if is_named || beyond_end.len() == spans.len() => {
+                let name = &topic.name;
+                let why = format!("offset {wanted} is beyond the end of {name}-{partition}: name {end} or less");
+                Err(FaultKind::Invalid.because(why))
+            }
+            _ => Ok((spans, warning)),
+        }
+    }
 }
 
 pub async fn empty(visit: &Visit, name: String, wanted: Emptying) -> Result<Plan, Fault> {
     let topic = visit.topic(Operation::Delete, &name)?;
     let (logs, (groups, _)) = tokio::join!(Logs::of(visit, &topic, None), groups::all(visit));
-    let mut spans = Spans::new();
-    let mut listed = Vec::new();
+    let (spans, warning) = wanted.spans(&topic, &logs)?;
+    let mut positions = Vec::new();
     let mut by_leader: BTreeMap<BrokerId, Vec<(i32, i64)>> = BTreeMap::new();
-    for partition in wanted.partitions.unwrap_or_else(|| (0..topic.partition_count()).collect()) {
-        let log = logs.get(partition)?;
-        let offset = wanted.before_offset.unwrap_or(i64::MAX).min(log.end_offset).max(log.start_offset);
-        spans.insert(partition, log.start_offset..offset);
-        listed.push(json!({ "topic": name, "partition": partition, "offset": offset }));
-        by_leader.entry(topics::leader(&topic, partition)?).or_default().push((partition, offset));
+    for (&partition, span) in &spans {
+        positions.push(Position { topic: Arc::clone(&topic.name), partition, offset: span.end });
+        by_leader.entry(topics::leader(&topic, partition)?).or_default().push((partition, span.end));
     }
 
     let tallies = count::tallies(visit, &topic, &spans, None).await;
@@ -164,12 +217,14 @@ pub async fn empty(visit: &Visit, name: String, wanted: Emptying) -> Result<Plan
 
     change.summary = format!("Delete {total} of topic {name}");
     change.warnings = about_readers(&name, &groups);
+    change.warnings.extend(warning.map(str::to_owned));
     if topics::is_internal(&name) {
         change.blocked = Some("the broker keeps its own state there".to_owned());
     } else if topics::cleanup(visit, &visit.broker().cluster.image(), &topic) == (true, false) {
         change.blocked = Some("the topic is only compacted: set cleanup.policy=compact,delete first".to_owned());
     }
-    let file = json!({ "version": 1, "partitions": listed }).to_string();
+    let file = json!({ "version": 1, "partitions": positions }).to_string();
+    change.positions = Some(positions);
     change.command = Command::tool(visit, "delete-records").file("offset-json-file", [file]).text();
     Ok(change.by(visit, |visit| async move {
         let mut asked = Vec::new();

@@ -92,15 +92,26 @@ async function encoded(text, encoding, { subject, fromFile, message }, old) {
   return { text: hadOnlyCrLf ? text.replace(/\r?\n/g, "\r\n") : text };
 }
 
+/** @type {(name: string, text: string) => string} The bytes of a header that is shown as hex, in base64. */
+function fromHex(name, text) {
+  const digits = text.replace(/\s/g, "");
+  if (!/^([\da-f]{2})*$/i.test(digits))
+    throw new Error(`The header ${name} is binary. Write each byte as 2 hex digits.`);
+  return btoa(digits.replace(/../g, (byte) => String.fromCharCode(Number.parseInt(byte, 16))));
+}
+
 /** @param {Api.Header} header */
 const headerLine = ({ name, value }) => `${name}=${value?.text ?? ""}`.replace(/[\r\n]/g, " ");
 
 /** @type {(lines: string, old?: Api.Header[]) => Api.NewHeader[]} */
 function headersIn(lines, old = []) {
   const unused = [...old];
-  /** @type {(name: string, text: string) => Api.Encoded} A binary number stays one. */
+  // Headers of one name can differ in their format.
+  const changed = old.filter((header) => !lines.split("\n").includes(headerLine(header)));
+  /** @type {(name: string, text: string) => Api.Encoded} What was binary stays so. */
   const edited = (name, text) => {
-    const before = old.find((header) => header.name === name)?.value;
+    const before = [...changed, ...old].find((header) => header.name === name)?.value;
+    if (before?.format === "hex") return { base64: fromHex(name, text) };
     return before?.format === "int" ? { base64: binaryNumber(text, before.size_bytes) } : { text };
   };
   return lines.split("\n").flatMap(

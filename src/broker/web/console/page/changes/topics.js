@@ -64,7 +64,10 @@ export const deleteTopic = (topic) =>
     plan: () => planned("DELETE topics/{topic}", { topic }, undefined, { next: link(["topics"]) }),
   });
 
-/** @param {string} topic */
+/**
+ * Deletes the records of the preview, and none that have come since.
+ * @param {string} topic
+ */
 export const emptyTopic = (topic) =>
   openChange({
     title: `Empty ${topic}`,
@@ -82,6 +85,7 @@ export const emptyTopic = (topic) =>
         "POST topics/{topic}/empty",
         { topic },
         { partitions: integers(partitions), before_offset: integer(before) },
+        { exactly: ({ positions }) => ({ positions }) },
       ),
   });
 
