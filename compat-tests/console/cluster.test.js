@@ -78,3 +78,13 @@ test("a move to the dead node is stopped", async () => {
   const fresh = await nodes[0].admin();
   await eventually(async () => assert.deepEqual((await replicasOf("crowded", fresh))[0], "1,2"));
 });
+
+test("Live keeps saying that it has skipped the records of a node that came back", async () => {
+  await visitor.open("topics/spread?live=1");
+  await visitor.sees("Without 1 partition");
+  await nodes[2].start();
+  await visitor.sees("below 1 were not searched", ".notice");
+  await eventually(() => nodes[0].http("api/topics/spread/records", { records: [{ value: "back", partition: 2 }] }));
+  await visitor.sees("back", "tbody");
+  await visitor.sees(/Without some records.*below 1 were not searched/s, ".notice");
+});

@@ -175,6 +175,14 @@ impl Schemas {
         self.caught_up.as_ref()?.as_ref().err()
     }
 
+    /// Whether these bytes, which were not decoded because of `why`, may be decoded when the registry is back.
+    pub fn is_due_to_outage(&self, why: &str, bytes: &[u8]) -> bool {
+        // Large Longs begin like ever new ids.
+        let is_long =
+            || bytes.len() == size_of::<i64>() && schema::unframe(bytes).is_ok_and(|(id, _)| self.is_unused(id));
+        self.outage().is_some_and(|outage| outage == why) && self.visit.broker().config().registry_enable && !is_long()
+    }
+
     /// Whether no schema has or had this id.
     pub fn is_unused(&self, id: i32) -> bool {
         let registry = &self.visit.broker().schemas;

@@ -1,5 +1,7 @@
 """Three nodes: each answers for all, also when one is dead."""
 
+import json
+
 from console_kit import SETTINGS, Api, names, values, wait
 from nodes import Cluster, tool
 
@@ -57,6 +59,50 @@ def test_any_node_reads_and_changes_the_cluster_and_says_who_is_missing() -> Non
         cluster.restart(third.node)
         second.when("topics/spread/records", lambda answer: values(answer["records"]) == ["last"], after=end)
         assert second.get("topics/spread")["records"] == 6
+
+
+def test_a_search_says_that_the_registry_is_away() -> None:
+    with Cluster(voters=1, outside=1, settings=SETTINGS | {"offsets.topic.replication.factor": 1}) as cluster:
+        node, holder = cluster.nodes.values()
+        api = Api(node)
+        tool("topics", "--create", "--topic", "_schemas", "--replica-assignment", "2", "--config", "cleanup.policy=compact", node=node)
+        tool("topics", "--create", "--topic", "jobs", "--replica-assignment", "1,1", node=node)
+        schema_id = api.register("jobs-value", json.dumps({"type": "record", "name": "job", "fields": [{"name": "a", "type": "int"}]}))
+        end = api.when("topics/jobs/records", lambda answer: not answer["unavailable"])["end"]
+        # The key is a Long that begins like the id of a schema.
+        plain = {"partition": 1, "key": (1_700_000_000_000).to_bytes(8, "big"), "value": '{"a":1}'}
+        api.produce("jobs", [{"partition": 0, "value": schema_id.to_bytes(5, "big") + b"\2"}, plain])
+
+        # A node forgets the schemas when it stops.
+        assert (holder.stop(), node.stop()) == (0, 0)
+        cluster.restart(node)
+        api.when("topics/jobs/records", lambda answer: len(answer["records"]) == 2, key_format="hex", value_format="hex")
+        for line in (".a=1", "-.a=2", "1"):
+            slices = list(api.slices("jobs", q=line))
+            assert [{one["partition"] for found in slices for one in found[what]} for what in ("records", "unavailable")] == [{1}, {0}], line
+        assert api.search("jobs", "key:none") == api.search("jobs", "none", value_format="text") == []
+        assert api.send("GET", "/api/topics/jobs/download?q=.a=1")[0].status == 503
+
+        end = api.get("topics/jobs/records", q=".a=1 partition:0", after=end)["end"]
+        cluster.restart(holder)
+        api.when("topics/jobs/records", lambda answer: len(answer["records"]) == 1, q=".a=1 partition:0", after=end)
+
+
+def test_a_live_search_names_the_records_that_it_has_skipped() -> None:
+    with Cluster(voters=1, outside=1, settings=SETTINGS) as cluster:
+        node, holder = cluster.nodes.values()
+        api = Api(node)
+        tool("topics", "--create", "--topic", "late", "--replica-assignment", "2", node=node)
+        api.produce("late", [{"value": "old"}])
+        assert holder.stop() == 0
+        end = api.when("topics/late/records", lambda answer: answer["unavailable"])["end"]
+
+        cluster.restart(holder)
+        api.when("topics/late/records", lambda answer: answer["records"])
+        found = api.get("topics/late/records", after=end, wait_ms=1000)
+        assert [(one["skipped"], "below 1 were not searched" in one["why"]) for one in found["unavailable"]] == [(True, True)]
+        api.produce("late", [{"value": "new"}])
+        assert values(api.search("late", after=found["end"])) == ["new"]
 
 
 def test_dead_controllers_are_findings() -> None:

@@ -12,6 +12,13 @@ message Id { int32 number = 1; }
 message Order { common.Money net_price = 1; google.protobuf.Timestamp at = 2; }"""
 
 
+def test_a_disabled_registry_is_no_outage(tmp_path: pathlib.Path) -> None:
+    with broker(tmp_path, {"ottla.registry.enable": "false"}) as api:
+        api.create("orders")
+        api.produce("orders", [{"value": b"\0\0\0\0\1framed"}, {"value": '{"a":1}'}])
+        assert len(api.search("orders", ".a=1")) == 1
+
+
 def test_files_decode_search_and_encode(tmp_path: pathlib.Path) -> None:
     folder = tmp_path / "protos"
     (folder / "common").mkdir(parents=True)
@@ -24,6 +31,7 @@ def test_files_decode_search_and_encode(tmp_path: pathlib.Path) -> None:
         api.create("orders")
         api.produce("orders", [{"key": key, "value": value}, {"value": b"\xff"}])
         assert "order.proto" in api.search("orders")[0]["value"]["failures"][0]["why"]
+        assert "order.proto" in api.get("topics/orders/records", q=".net_price.cents=99")["unavailable"][0]["why"]
         (folder / "common/money.proto").write_text('syntax = "proto3"; package common; message Money { int32 cents = 1; }')
 
         (found,) = api.search("orders", ".net_price.cents=99 key.number=7")

@@ -176,12 +176,14 @@ pub struct Decoder {
     messages: [Option<Result<Arc<Message>, String>>; 2],
     /// Whether other `.proto` files could have given a search another text.
     pub(super) depends_on_files: bool,
+    /// The outage that has kept a text from a search, which then cannot tell whether the record matches.
+    pub(super) missed_text: Option<String>,
 }
 
 impl Decoder {
     pub fn new(visit: &Visit, topic: &str, style: Style) -> Self {
         let messages = [Part::Key, Part::Value].map(|part| visit.console.proto_files.message_for(topic, part));
-        Self { style, schemas: Schemas::new(visit, topic), messages, depends_on_files: false }
+        Self { style, schemas: Schemas::new(visit, topic), messages, depends_on_files: false, missed_text: None }
     }
 
     /// It changes with the topic's `.proto` files, also if they come or go.
@@ -263,7 +265,7 @@ impl Decoder {
                 str::from_utf8(bytes).ok().and_then(decimals::as_numbers).map(Cow::Owned)
             }
             Format::Auto | Format::Json | Format::Text => None,
-            _ => self.decode(part, bytes, format, header, usize::MAX, self.style.readable).ok().map(|one| one.text),
+            _ => self.decode_whole(part, bytes, format, header, self.style.readable).map(|one| one.text),
         };
         decoded.or_else(|| Some(binary_integer(bytes)?.to_string().into()))
     }
@@ -277,7 +279,7 @@ impl Decoder {
     ) -> Option<(Cow<'a, str>, Dialect)> {
         match self.find(part, record)? {
             (bytes, format @ (Format::Schema | Format::Msgpack), header) => {
-                let decoded = self.decode(part, bytes, format, header, usize::MAX, times_as_text).ok()?;
+                let decoded = self.decode_whole(part, bytes, format, header, times_as_text)?;
                 Some((decoded.text, Dialect::of(decoded.format)))
             }
             (bytes, ..) => {
@@ -342,6 +344,27 @@ impl Decoder {
             failures: failure.into_iter().collect(),
             base64: (with_bytes && bytes.len() <= max_bytes).then(|| STANDARD.encode(bytes)),
         }
+    }
+
+    /// For a search.
+    fn decode_whole<'a>(
+        &mut self,
+        part: Part,
+        bytes: &'a [u8],
+        format: Format,
+        schema_header: Option<&[u8]>,
+        times_as_text: bool,
+    ) -> Option<Decoded<'a>> {
+        let why = match self.decode(part, bytes, format, schema_header, usize::MAX, times_as_text) {
+            Ok(decoded) => return Some(decoded),
+            Err(why) => why,
+        };
+
+        let lacks_files = matches!(self.message(part), Some(Err(cause)) if *cause == why);
+        if lacks_files || self.schemas.is_due_to_outage(&why, bytes) {
+            self.missed_text = Some(why);
+        }
+        None
     }
 
     /// The text may end anywhere after `max_bytes`.

@@ -54,7 +54,7 @@ pub async fn records(visit: &Visit, topic: String, mut search: Search) -> Result
         search.limit = Some(wanted);
         let slice = super::slice(visit, &topic, &search, style).await?;
         // A file cannot say what it lacks.
-        if let Some(super::Unavailable { partition, why }) = slice.unavailable.first() {
+        if let Some(super::Unavailable { partition, why, .. }) = slice.unavailable.first() {
             return Err(failed(format!(
                 "cannot read partition {partition} ({why}): narrow the search with partition: or offset:"
             )));

@@ -112,6 +112,8 @@ impl Search {
 struct Unavailable {
     partition: i32,
     why: String,
+    /// The search has gone on behind some records, so no later slice has them or says so.
+    skipped: bool,
 }
 
 #[derive(Serialize)]
@@ -138,7 +140,8 @@ pub async fn search(visit: &Visit, topic: String, mut search: Search) -> Result<
     loop {
         let slice = slice(visit, &topic, &search, search.style(LISTED_BYTES, false)).await?;
         let is_live = search.after.is_some() && search.cursor.is_none();
-        if !is_live || !slice.records.is_empty() || slice.cursor.is_some() || Instant::now() >= until {
+        let has_news = !slice.records.is_empty() || slice.unavailable.iter().any(|one| one.skipped);
+        if !is_live || has_news || slice.cursor.is_some() || Instant::now() >= until {
             return Ok(slice);
         }
         search.after = Some(slice.end);
@@ -176,6 +179,14 @@ fn first_lanes(topic: &Topic, query: &Query, after: &BTreeMap<i64, i64>) -> Vec<
     partitions.into_iter().map(lane).collect()
 }
 
+/// Names the records that [`first_lanes`] has left out of a lane.
+fn backlog(lane: &Lane, query: &Query, after: &BTreeMap<i64, i64>) -> Option<(i32, String)> {
+    let Lane { partition, end, .. } = *lane;
+    let was_unknown = after.get(&i64::from(partition)) == Some(&UNKNOWN);
+    let why = || format!("it was not available at first, so its offsets below {end} were not searched: search again");
+    (was_unknown && end > query.offsets.start).then(|| (partition, why()))
+}
+
 async fn slice_in_case(visit: &Visit, name: &str, search: &Search, style: Style) -> Result<Slice, Fault> {
     let (topic, now_ms) = (visit.topic(Operation::Read, name)?, visit.broker().clock.wall_ms());
     let query = Query::parse(&search.q, now_ms, search.case.unwrap_or_default())
@@ -196,6 +207,7 @@ async fn slice_in_case(visit: &Visit, name: &str, search: &Search, style: Style)
     let mut lanes: BTreeMap<i32, Lane> = lanes.into_iter().map(|lane| (lane.partition, lane)).collect();
     let (mut failed, mut skipped, mut scanned_bytes) = (BTreeMap::new(), Vec::<(i32, String)>::new(), 0);
     for part in parts {
+        skipped.extend(part.lanes.iter().filter_map(|lane| backlog(lane, &query, &after)));
         lanes.extend(part.lanes.into_iter().map(|lane| (lane.partition, lane)));
         // The next slice finds these again.
         for record in part.records.iter().rev() {
@@ -220,6 +232,8 @@ async fn slice_in_case(visit: &Visit, name: &str, search: &Search, style: Style)
         // A new leader may not know the whole end yet.
         [i64::from(lane.partition), lane.end.max(before)]
     });
+    let failed = failed.into_iter().map(|(partition, why)| Unavailable { partition, why, skipped: false });
+    let skipped = skipped.into_iter().map(|(partition, why)| Unavailable { partition, why, skipped: true });
     Ok(Slice {
         records,
         cursor: next_rank.map(|_| cursor_of(&topic, now_ms, &lanes)),
@@ -230,7 +244,7 @@ async fn slice_in_case(visit: &Visit, name: &str, search: &Search, style: Style)
         understood: query.understood(),
         has_other_case,
         reached_ms: next_rank.filter(|rank| *rank < UNREAD - 1).map(|rank| order.timestamp_ms(rank)),
-        unavailable: failed.into_iter().chain(skipped).map(|(partition, why)| Unavailable { partition, why }).collect(),
+        unavailable: failed.chain(skipped).collect(),
     })
 }
 

@@ -344,6 +344,7 @@ impl Slice {
         self.scanned.bytes += chunk.records.bytes as u64;
         // More hits than are kept, to know where and when to go on.
         let (mut hits, mut reached_ms, most) = (VecDeque::new(), None, self.max_hits + 1 + ODD_TIMES);
+        self.decoder.missed_text = None;
         chunk.walk(|_, record, transaction| {
             // The time of the last record alone may be odd.
             reached_ms = Some(order.first_ms(reached_ms.unwrap_or(record.timestamp_ms), record.timestamp_ms));
@@ -362,6 +363,11 @@ impl Slice {
                 hits.truncate(most);
             }
         })?;
+        // The lane stays before these records, so that they are searched after the outage.
+        if let Some(why) = &self.decoder.missed_text {
+            return Err(FaultKind::Unavailable.because(format!("its records cannot be decoded now: {why}")));
+        }
+
         let factor = WALK_TIME.div_duration_f64(began.elapsed()).min(4.0);
         reader.read_bytes = ((reader.read_bytes as f64 * factor) as usize).clamp(FIRST_READ_BYTES, MAX_READ_BYTES);
         let lane = &mut reader.lane;

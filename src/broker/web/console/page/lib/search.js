@@ -11,6 +11,12 @@ const RETRY_MS = 2000;
 /** A row shows no more of a text. */
 const ROW_BYTES = 400;
 
+/**
+ * One of each kind for a partition.
+ * @param {Api.Unavailable[]} all
+ */
+const distinct = (all) => [...new Map(all.map((one) => [`${one.partition} ${one.skipped}`, one])).values()];
+
 export class Search {
   /** @type {Api.Record[]} */
   records = [];
@@ -107,8 +113,7 @@ export class Search {
     this.scannedBytes += slice.scanned_bytes;
     this.records = [...this.records, ...slice.records].slice(-MAX_RECORDS);
     // A partition that one slice could not read is missing in the whole result.
-    const unavailable = [...(this.slice?.unavailable ?? []), ...slice.unavailable];
-    this.slice = { ...slice, unavailable: [...new Map(unavailable.map((one) => [one.partition, one])).values()] };
+    this.slice = { ...slice, unavailable: distinct([...(this.slice?.unavailable ?? []), ...slice.unavailable]) };
     return slice.records.length;
   }
 
@@ -120,7 +125,9 @@ export class Search {
     );
     this.#end = slice.end;
     this.leftOut += slice.remaining;
-    if (this.slice) this.slice.unavailable = slice.unavailable;
+    // A partition can come back, but skipped records stay missing.
+    const skipped = this.slice?.unavailable.filter((one) => one.skipped) ?? [];
+    if (this.slice) this.slice.unavailable = distinct([...slice.unavailable, ...skipped]);
     this.hasGap ||= slice.records.length + this.records.length > LIVE_RECORDS;
     this.records = [...slice.records, ...this.records].slice(0, LIVE_RECORDS);
   }

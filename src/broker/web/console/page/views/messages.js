@@ -199,6 +199,7 @@ export function Messages({ topic }) {
   const search = useSearch(topic, question, Boolean(live));
   const { records, slice, state, error } = search;
   const unavailable = slice?.unavailable ?? [];
+  const missingCount = unavailable.filter((one) => !one.skipped).length;
   const hasDeadLetters = records.some((record) => record.original_topic);
   const isEmpty = !q && topic.records + records.length + unavailable.length === 0;
   const none = live || slice?.cursor ? "No record so far." : `No record matches.${hintFor(q)}`;
@@ -229,7 +230,7 @@ export function Messages({ topic }) {
       unavailable.length > 0 &&
       notice(
         "warning",
-        `Without ${plural(unavailable.length, "partition")}.`,
+        `Without ${missingCount ? plural(missingCount, "partition") : "some records"}.`,
         unavailable.slice(0, 3).map(({ partition, why }) => html`<p>Partition ${partition}: ${why}</p>`),
       )
     }
