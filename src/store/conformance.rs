@@ -29,7 +29,8 @@ macro_rules! conformance_suite {
             truncation_below_the_start_empties, the_start_moves_up_only, the_start_passes_the_end, a_deleted_partition_is_gone,
             partitions_keep_apart, state_rows_change_with_their_write, state_rows_come_in_key_order, many_writes_go_in_together,
             a_refused_write_of_many_leaves_nothing, timestamps_are_found, timestamps_in_any_order_are_found, retention_says_where_to_start, local_ids_never_come_again, wrong_writes_are_refused, close_refuses_later_writes,
-            a_large_append_is_one_run, appends_may_leave_gaps, replaced_runs_are_read_back, retention_deletes_no_more_while_the_start_moves,
+            a_large_append_is_one_run, appends_may_leave_gaps, replaced_runs_are_read_back, mended_runs_are_found_by_their_time,
+            retention_deletes_no_more_while_the_start_moves,
             a_filled_gap_is_read_back, random_histories_match_a_model);
     };
     ($make:expr; $($case:ident),+) => {
@@ -707,6 +708,28 @@ pub(crate) fn appends_may_leave_gaps(subject: &mut dyn Subject) {
     write(&*subject.store(), start).expect("start");
     subject.restart();
     assert_eq!(offsets(&read(&*subject.store(), id, 0)), [(8, 9)]);
+}
+
+pub(crate) fn mended_runs_are_found_by_their_time(subject: &mut dyn Subject) {
+    let id = create(&*subject.store(), 0);
+    // The runs without a timestamp stand in for lost records.
+    for (offset, timestamp_ms) in (0..).zip([100, -1, 105, 106, 107, 200, -1]) {
+        let append = Append { max_timestamp_ms: timestamp_ms, ..append_of(id, offset, 1, 100) };
+        write(&*subject.store(), Write::Append(append)).expect("append");
+    }
+    for (offset, max_timestamp_ms) in [(1, 190), (6, 300)] {
+        let store = subject.store();
+        let replaced = block_on(store.list_runs(id, offset, 1)).expect("runs");
+        let batches = content(id, offset, 100);
+        let runs = vec![NewRun { base_offset: offset, last_offset: offset, max_timestamp_ms, batches }];
+        assert!(block_on(store.replace(Replacement { local_id: id, replaced, runs, state: vec![] })).expect("replace"));
+    }
+
+    for _ in 0..2 {
+        let found = |timestamp_ms| block_on(subject.store().find_timestamp(id, timestamp_ms, 0)).expect("find");
+        assert_eq!([150, 195, 250].map(|ms| found(ms).map(|run| run.base_offset)), [1, 5, 6].map(Some));
+        subject.restart();
+    }
 }
 
 pub(crate) fn replaced_runs_are_read_back(subject: &mut dyn Subject) {

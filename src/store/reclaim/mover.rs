@@ -338,7 +338,7 @@ impl Mover {
     fn replace(&mut self, replacement: Replacement) -> Result<bool, StoreError> {
         let Replacement { local_id, replaced, runs, state } = replacement;
         let Some(old) = self.rows_to_replace(local_id, &replaced)? else { return Ok(false) };
-        let so_far_ms = old.last().map_or(i64::MAX, |(_, row)| row.max_timestamp_so_far_ms);
+        let mut so_far_ms = old.last().map_or(i64::MAX, |(_, row)| row.max_timestamp_so_far_ms);
         let mut relocation = Relocation { local_id, old, new: Vec::new(), changes_content: true, state };
         if runs.is_empty() {
             self.write_copied()?;
@@ -364,6 +364,7 @@ impl Mover {
         self.relocate()?;
         self.output_bytes = self.replacement_file_bytes();
         for (base_offset, mut row) in self.write_entries(entries)? {
+            so_far_ms = so_far_ms.max(row.max_timestamp_ms);
             row.max_timestamp_so_far_ms = so_far_ms;
             relocation.new.push((base_offset, row));
         }

@@ -41,6 +41,27 @@ impl Relocation {
         }
         Ok(last.last_offset < log_end_offset)
     }
+
+    /// The largest timestamp of the new runs, if the old ones had none as large. Mending brings such records.
+    fn raised_timestamp_ms(&self) -> Option<i64> {
+        let largest_ms = |rows: &[(i64, RunValue)]| rows.iter().map(|(_, run)| run.max_timestamp_ms).max();
+        largest_ms(&self.new).filter(|new_ms| self.changes_content && Some(*new_ms) > largest_ms(&self.old))
+    }
+
+    /// A search by time would pass over the new runs if later rows did not know their timestamp. The mover sends a
+    /// replacement alone, so no other relocation of this batch changes these rows.
+    fn raise_later_rows(&self, index: &Index, timestamp_ms: i64, batch: &mut Batch) -> Result<(), StoreError> {
+        let last_offset = self.old.iter().chain(&self.new).map(|(_, run)| run.last_offset).max().unwrap_or(-1);
+        for row in index.runs_from(self.local_id, last_offset.saturating_add(1))? {
+            let (base_offset, run) = row?;
+            if run.max_timestamp_so_far_ms >= timestamp_ms {
+                break;
+            }
+            let key = RunKey { local_id: self.local_id, base_offset };
+            batch.put_run(key, RunValue { max_timestamp_so_far_ms: timestamp_ms, ..run });
+        }
+        Ok(())
+    }
 }
 
 /// Relocations in order, and whom to tell about them.
@@ -84,6 +105,12 @@ impl Applier {
             if relocation.changes_content && !relocation.has_room(&index, log_end_offset)? {
                 continue;
             }
+            if let Some(timestamp_ms) = relocation.raised_timestamp_ms() {
+                relocation.raise_later_rows(&index, timestamp_ms, &mut batch)?;
+                let value = &mut slot.lock().value;
+                value.max_timestamp_so_far_ms = value.max_timestamp_so_far_ms.max(timestamp_ms);
+            }
+
             let (mut old_bytes, mut new_bytes) = (0_u64, 0_u64);
             for (base_offset, run) in &relocation.old {
                 batch.delete_run(RunKey { local_id, base_offset: *base_offset });
