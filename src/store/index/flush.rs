@@ -52,7 +52,8 @@ impl Index {
         options.set_wait(false);
         let families: Vec<_> = self.all_families().collect();
         self.background_errors.at_last_flush.store(self.count_shortages()?, Ordering::Relaxed);
-        self.db.flush_cfs_opt(&families, &options).map_err(|error| self.failed(error))?;
+        self.set_past_checkpoint(false)?;
+        self.db.flush_cfs_opt(&families, &options).map_err(|error| self.stop(error))?;
 
         if wait && self.wait_for_flush()? != FlushState::Done {
             return Err(self.cannot_flush());
@@ -94,12 +95,12 @@ impl Index {
     fn count_shortages(&self) -> Result<u64, StoreError> {
         let count = self.property("rocksdb.background-errors")?;
         let judged = self.background_errors.judged.load(Ordering::Relaxed);
-        if count == judged {
+        if count == judged && self.refusal.get().is_none() {
             return Ok(count);
         }
 
         // After a failed write to its manifest, RocksDB has stopped, and says so only to writers.
-        self.db.write_opt(WriteBatch::default(), &self.write_options).map_err(|error| self.failed(error))?;
+        self.write_to_database(WriteBatch::default())?;
 
         // Only its log has the causes. A shortage can keep the log from being written or read.
         let log = std::fs::read(self.path.join("LOG")).unwrap_or_default();
@@ -127,7 +128,7 @@ impl Index {
         })
     }
 
-    fn all_families(&self) -> impl Iterator<Item = &ColumnFamily> {
+    pub(super) fn all_families(&self) -> impl Iterator<Item = &ColumnFamily> {
         FAMILIES.iter().filter_map(|name| self.db.cf_handle(name))
     }
 

@@ -18,6 +18,8 @@ pub(crate) enum MetaKey {
     Partition(LocalId),
     /// A deleted partition that still has runs or state rows in the index.
     Deleted(LocalId),
+    /// On the disk only if RocksDB has flushed by itself (`own_flushes.rs`).
+    PastCheckpoint,
 }
 
 /// Kind bytes of [`MetaKey`]. Add new ones, never change old ones.
@@ -28,6 +30,7 @@ pub(crate) enum MetaKind {
     RecordFile = 2,
     Partition = 3,
     Deleted = 4,
+    PastCheckpoint = 5,
 }
 
 pub(crate) const META_KEY_BYTES: usize = 9;
@@ -45,6 +48,7 @@ impl MetaKey {
             MetaKey::RecordFile(file_id) => (MetaKind::RecordFile, file_id),
             MetaKey::Partition(local_id) => (MetaKind::Partition, local_id.0),
             MetaKey::Deleted(local_id) => (MetaKind::Deleted, local_id.0),
+            MetaKey::PastCheckpoint => (MetaKind::PastCheckpoint, 0),
         };
         let mut key = [kind as u8; META_KEY_BYTES];
         key[1..].copy_from_slice(&number.to_be_bytes());
@@ -59,6 +63,7 @@ impl MetaKey {
             kind if kind == MetaKind::RecordFile as u8 => Ok(MetaKey::RecordFile(number)),
             kind if kind == MetaKind::Partition as u8 => Ok(MetaKey::Partition(LocalId(number))),
             kind if kind == MetaKind::Deleted as u8 => Ok(MetaKey::Deleted(LocalId(number))),
+            kind if kind == MetaKind::PastCheckpoint as u8 && number == 0 => Ok(MetaKey::PastCheckpoint),
             _ => Err(Malformed::key(key)),
         }
     }

@@ -11,6 +11,7 @@ pub(super) mod copy;
 pub(super) mod flush;
 mod fresh;
 pub(super) mod keys;
+mod own_flushes;
 mod runs;
 mod state;
 pub(super) mod table;
@@ -76,6 +77,9 @@ pub(super) struct Index {
     may_pack: AtomicBool,
     is_recovered: AtomicBool,
     background_errors: flush::BackgroundErrors,
+    has_unflushed_changes: AtomicBool,
+    /// RocksDB's first refusal of a change (`own_flushes.rs`).
+    refusal: OnceLock<StoreError>,
 }
 
 /// Changes that wait for a flush of earlier ones.
@@ -138,6 +142,8 @@ impl Index {
             may_pack: AtomicBool::new(false),
             is_recovered: AtomicBool::new(false),
             background_errors: flush::BackgroundErrors::default(),
+            has_unflushed_changes: AtomicBool::new(false),
+            refusal: OnceLock::new(),
         })
     }
 
@@ -246,14 +252,15 @@ impl Index {
     }
 
     fn write(&self, Batch { inner: mut batch, runs, only_appends }: Batch) -> Result<(), StoreError> {
-        // If RocksDB has flushed by itself, a recovery adds runs that are there already. A second pack with them would double them.
+        // If RocksDB has flushed by itself under an older version, a recovery adds runs that are there already. A second pack with them would double them.
         let may_be_there = self.may_pack() && !self.is_recovered.load(Ordering::Relaxed);
         match only_appends && !may_be_there {
             true => self.append_runs(runs, &mut batch)?,
             false => self.edit_runs(runs, &mut batch)?,
         }
         let copied = self.copy.get().and_then(|copy| Some((copy, copy.bytes_of(&batch)?)));
-        self.db.write_opt(batch, &self.write_options).map_err(|error| self.failed(error))?;
+        self.set_past_checkpoint(true)?;
+        self.write_to_database(batch)?;
         if let Some((copy, changes)) = copied {
             copy.add(changes);
         }

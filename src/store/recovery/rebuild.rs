@@ -32,7 +32,7 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
     let why = match damaged_index(&options.path) {
         Some(why) => why,
         None if !path.join("CURRENT").exists() => "it is missing".to_owned(),
-        None => match open_checked(options, store_id) {
+        None => match open_checked(options, store_id, |_| Ok(false)) {
             Ok(index) if fits(&index, disk)? => {
                 let there = record_files(disk).map_err(|error| failed(&path, &error))?;
                 if first_missing(&index, &there)?.is_none() {
@@ -66,7 +66,10 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
         // An empty index looks like a new one at the next start.
         note_lost_index(&options.path).map_err(|error| failed(&path, &error))?;
     }
-    let index = open_checked(options, store_id).map_err(|error| match error {
+    // Without a copy, it still serves unless it points to moved runs that its files' rows do not count.
+    let is_usable =
+        |index: &Index| knows_moved_runs(index, &record_files(disk).map_err(|error| failed(&path, &error))?, disk);
+    let index = open_checked(options, store_id, is_usable).map_err(|error| match error {
         StoreError::Io { file, what } if what.contains("Corruption") => {
             let advice = "No copy of the index can be used. Restore the log directory from a backup, or move index/ out of it and run `ottla store repair`";
             StoreError::Io { file, what: format!("{what}. {advice}") }
@@ -120,9 +123,19 @@ fn failed(path: &Path, error: &io::Error) -> StoreError {
     StoreError::Io { file: path.display().to_string(), what: error.to_string() }
 }
 
-fn open_checked(options: &StoreOptions, store_id: Uuid) -> Result<Index, StoreError> {
+/// `is_usable` judges an index that RocksDB has flushed by itself.
+fn open_checked(
+    options: &StoreOptions,
+    store_id: Uuid,
+    is_usable: impl FnOnce(&Index) -> Result<bool, StoreError>,
+) -> Result<Index, StoreError> {
     let path = options.path.join("index");
     let index = spare::open_with_room(&path, || Index::open(&path, options.index_cache_bytes))?;
+    if index.is_past_checkpoint()? && !is_usable(&index)? {
+        let what = "Corruption: RocksDB has stored changes from after the last checkpoint".to_owned();
+        return Err(StoreError::Io { file: path.display().to_string(), what });
+    }
+
     let all_read = index.keep_copy(&options.path, store_id).map_err(|error| failed(&path, &error))?;
     if index.size_bytes()? <= CHECKED_BYTES
         && let Ok(Err(what)) = all_read.recv()

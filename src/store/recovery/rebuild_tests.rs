@@ -228,6 +228,63 @@ fn a_start_keeps_the_moved_runs_that_only_the_copy_knows() {
 }
 
 #[test]
+fn an_index_that_rocksdb_has_flushed_by_itself_is_made_again() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path();
+    let store = open_with_idle_mover(path);
+    append_and_move(&store, create(&store, 0), 0);
+    let before = everything(&store);
+    block_on(store.close()).expect("close");
+    drop(store);
+
+    // Rows point into a file that has no row yet.
+    let index = Index::open(&path.join("index"), 0).expect("the index");
+    let (file_id, _) = index.files().expect("files").pop().expect("a file with moved runs");
+    let mut batch = Batch::default();
+    batch.delete_file(file_id);
+    index.apply(batch).expect("a change");
+    index.flush_between_checkpoints();
+    drop(index);
+    assert!(take_clean_stop(path).expect("the mark"));
+
+    for _ in 0..2 {
+        assert!(everything(&open_with_idle_mover(path)) == before);
+    }
+}
+
+#[test]
+fn without_a_copy_such_an_index_serves_only_if_it_knows_all_moved_runs() {
+    for knows_moved_runs in [true, false] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path();
+        let store = open_with_idle_mover(path);
+        append_and_move(&store, create(&store, 0), 0);
+        let before = everything(&store);
+        block_on(store.close()).expect("close");
+        drop(store);
+
+        let index = Index::open(&path.join("index"), 0).expect("the index");
+        let (file_id, moved) = index.files().expect("files").pop().expect("a file with moved runs");
+        let mut batch = Batch::default();
+        match knows_moved_runs {
+            true => batch.put_file(file_id, &moved),
+            false => batch.delete_file(file_id),
+        }
+        index.apply(batch).expect("a change");
+        index.flush_between_checkpoints();
+        drop(index);
+        put_back(&path.join("records"), ".index", &Default::default());
+
+        let moved_files = files_ending_in(&path.join("records"), ".moved");
+        match knows_moved_runs {
+            true => assert!(everything(&open_with_idle_mover(path)) == before),
+            false => assert!(DiskStore::open(options(path)).is_err()),
+        }
+        assert!(files_ending_in(&path.join("records"), ".moved") == moved_files);
+    }
+}
+
+#[test]
 fn an_outdated_index_is_made_again_although_no_new_copy_can_be_written() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path();

@@ -550,7 +550,8 @@ impl Writer {
     fn fail(&mut self, error: &StoreError) {
         self.builder.take();
         self.shared.set_read_only(error);
-        // Readers may wait for this. It is never flushed, because the checkpoint does not finish.
+        // Readers may wait for the held changes. They must never be flushed, because the checkpoint does not finish.
+        self.shared.index.end_flushes();
         let _ = self.shared.index.release();
         self.flush_waiters = checkpoint::FlushWaiters::default();
         // The mover waits for an answer, and others for the mover.

@@ -1,0 +1,65 @@
+//! Keeps RocksDB's own flushes from counting.
+//!
+//! After its manifest has met a full disk, RocksDB waits for room and then flushes all memtables. No option turns that
+//! off. They may have rows that point into a file whose own row comes with the next checkpoint. A start would delete
+//! that file.
+//!
+//! So its first refusal ends its background work. It may have flushed before anybody has heard of one. So a key is in
+//! the memtables from the first change after a flush until the next flush, and a start replaces an index that has it.
+
+use rocksdb::WriteBatch;
+use std::sync::atomic::Ordering;
+
+use super::Index;
+use super::keys::MetaKey;
+use crate::StoreError;
+
+impl Index {
+    /// Whether RocksDB has stored changes from after the last checkpoint. Ask before the first change.
+    pub(crate) fn is_past_checkpoint(&self) -> Result<bool, StoreError> {
+        let found = self.db.get_pinned(MetaKey::PastCheckpoint.encode()).map_err(|error| self.failed(error))?;
+        Ok(found.is_some())
+    }
+
+    /// Call it with true before each change, and with false before each flush. The copy does not get this key.
+    pub(super) fn set_past_checkpoint(&self, is_past: bool) -> Result<(), StoreError> {
+        if self.has_unflushed_changes.load(Ordering::Relaxed) == is_past {
+            return Ok(());
+        }
+
+        let (mut batch, key) = (WriteBatch::default(), MetaKey::PastCheckpoint.encode());
+        match is_past {
+            true => batch.put(key, []),
+            false => batch.delete(key),
+        }
+        self.write_to_database(batch)?;
+        self.has_unflushed_changes.store(is_past, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// After one error, all later calls fail.
+    pub(super) fn write_to_database(&self, batch: WriteBatch) -> Result<(), StoreError> {
+        if let Some(error) = self.refusal.get() {
+            return Err(error.clone());
+        }
+
+        self.db.write_opt(batch, &self.write_options).map_err(|error| self.stop(error))
+    }
+
+    pub(super) fn stop(&self, error: rocksdb::Error) -> StoreError {
+        self.end_flushes();
+        self.refusal.get_or_init(|| self.failed(error)).clone()
+    }
+
+    /// For a store that makes no more checkpoints. Reads go on.
+    pub(crate) fn end_flushes(&self) {
+        self.db.cancel_all_background_work(false);
+    }
+
+    /// As RocksDB does when a full disk has room again.
+    #[cfg(test)]
+    pub(crate) fn flush_between_checkpoints(&self) {
+        let families: Vec<_> = self.all_families().collect();
+        self.db.flush_cfs_opt(&families, &rocksdb::FlushOptions::default()).expect("a flush");
+    }
+}
