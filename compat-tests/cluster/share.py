@@ -73,3 +73,24 @@ def test_a_share_group_handles_every_record_while_brokers_are_killed() -> None:
             worker.stopping.set()
         for worker in workers:
             worker.join(30)
+
+
+def test_a_share_group_gets_a_record_that_exceeds_the_read_memory() -> None:
+    with Cluster(voters=1, settings={"ottla.store.read.memory.bytes": 1 << 20, "message.max.bytes": 4 << 20}) as cluster:
+        [node] = cluster.nodes.values()
+        tool("topics", "--create", "--topic", TOPIC, "--partitions", 1, node=node)
+        tool("configs", "--alter", "--entity-type", "groups", "--entity-name", GROUP, "--add-config", "share.auto.offset.reset=earliest", node=node)
+        values = [bytes(3 << 20), b"next"]
+        producer = Producer({"bootstrap.servers": node.bootstrap, "message.max.bytes": 4 << 20})
+        for value in values:
+            producer.produce(TOPIC, value)
+            flush(producer)
+
+        handled: list[bytes] = []
+        worker = Worker(node.bootstrap, handled)
+        worker.start()
+        try:
+            eventually("both are handled", lambda: handled == values, 30)
+        finally:
+            worker.stopping.set()
+            worker.join()
