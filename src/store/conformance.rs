@@ -615,7 +615,7 @@ pub(crate) fn retention_says_where_to_start(subject: &mut dyn Subject) {
         assert_eq!(start(by(None, Some(500), 60)), 10);
         assert_eq!(start(by(None, Some(150), 60)), 40);
         assert_eq!(start(by(None, Some(0), 60)), 60);
-        assert_eq!(start(by(Some(11), Some(300), 60)), 30);
+        assert_eq!(start(Retention { untimed_end_offset: 0, ..by(Some(11), Some(300), 60) }), 30);
         drop(store);
         subject.restart();
     }
