@@ -6,7 +6,7 @@
 use crate::format::record_file::Seed;
 use crate::index::apply::Applier;
 use crate::index::keys::RunKey;
-use crate::index::values::RunValue;
+use crate::index::values::{RunValue, UNKNOWN_TIMESTAMP};
 use crate::index::{Batch, Index};
 use crate::{LocalId, StateRow, StoreError};
 
@@ -54,11 +54,12 @@ impl Relocation {
         let last_offset = self.old.iter().chain(&self.new).map(|(_, run)| run.last_offset).max().unwrap_or(-1);
         for row in index.runs_from(self.local_id, last_offset.saturating_add(1))? {
             let (base_offset, run) = row?;
-            if run.max_timestamp_so_far_ms >= timestamp_ms {
+            if run.max_timestamp_so_far_ms < timestamp_ms {
+                let key = RunKey { local_id: self.local_id, base_offset };
+                batch.put_run(key, RunValue { max_timestamp_so_far_ms: timestamp_ms, ..run });
+            } else if run.max_timestamp_so_far_ms != UNKNOWN_TIMESTAMP {
                 break;
             }
-            let key = RunKey { local_id: self.local_id, base_offset };
-            batch.put_run(key, RunValue { max_timestamp_so_far_ms: timestamp_ms, ..run });
         }
         Ok(())
     }
