@@ -12,6 +12,7 @@ use crate::types::TopicIdPartition;
 
 /// A full disk waits for [`Bucket::verify`], so it must keep up with the uploads.
 const BLOCKS_AT_ONCE: usize = 8;
+const FOOTERS_AT_ONCE: usize = 32;
 
 /// An object in a list of segments.
 #[derive(Clone, Copy, Debug)]
@@ -61,23 +62,40 @@ impl Bucket {
     ) -> Result<Inventory, BucketError> {
         let listed = self.objects.list(&segment::folder(id)).await?;
         let mut sizes: BTreeMap<String, u64> = listed.into_iter().map(|one| (one.key, one.size_bytes)).collect();
-        let named = match newest {
+        let mut named = match newest {
             Some(newest) => self.reachable_segments(id, &newest, start_offset).await?,
             None => Vec::new(),
         };
 
         let mut inventory = Inventory::default();
-        for segment in named.into_iter().filter(|segment| !segment.is_hole()) {
-            if sizes.remove(&segment.key(id)) == Some(segment.object_bytes()) {
-                inventory.intact.push(segment);
-            } else {
-                inventory.lost.push(segment);
+        named.retain(|segment| !segment.is_hole());
+        for some in named.chunks(FOOTERS_AT_ONCE) {
+            let checks = some.iter().map(|segment| self.is_there(id, segment, sizes.remove(&segment.key(id))));
+            for (segment, is_intact) in some.iter().zip(try_join_all(checks).await?) {
+                if is_intact {
+                    inventory.intact.push(*segment);
+                } else {
+                    inventory.lost.push(*segment);
+                }
             }
         }
         for (key, size_bytes) in sizes {
             inventory.orphans.extend(SegmentName::parse(&key).map(|name| Object { name, size_bytes }));
         }
         Ok(inventory)
+    }
+
+    /// A server or a proxy can end a listing early without an error, so this asks for a segment that is not listed.
+    async fn is_there(
+        &self,
+        id: TopicIdPartition,
+        segment: &Segment,
+        listed_bytes: Option<u64>,
+    ) -> Result<bool, BucketError> {
+        match listed_bytes {
+            Some(size_bytes) => Ok(size_bytes == segment.object_bytes()),
+            None => Ok(unless_lost(self.download_footer(id, segment).await)?.is_some()),
+        }
     }
 
     /// As [`Self::segments`], but it leaves out what only lost footers name.

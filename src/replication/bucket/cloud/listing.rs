@@ -32,7 +32,8 @@ impl Listing {
         let page = String::from_utf8_lossy(&bytes);
 
         // The library would take this for the last page, so the other objects would count as lost.
-        if page.contains("<IsTruncated>true<") && !page.contains("<NextContinuationToken>") {
+        let has_token = page.contains("<NextContinuationToken>") && !page.contains("<NextContinuationToken></");
+        if page.contains("<Error>") || (page.contains("<IsTruncated>true<") && !has_token) {
             let error = io::Error::other("the server lists only some of the objects: it must support ListObjectsV2");
             return Err(HttpError::new(HttpErrorKind::Unknown, error));
         }

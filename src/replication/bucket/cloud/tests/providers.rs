@@ -109,10 +109,15 @@ async fn odd_names_are_left_out_of_a_listing() {
 
 #[tokio::test]
 async fn a_listing_that_is_truncated_without_a_token_fails() {
-    let page = "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>";
-    let server = slow_stub(answer(200, "", page), Duration::ZERO).await;
-    let error = open("s3://n", &server.endpoint, S3_KEYS).list("s/").await.unwrap_err();
-    assert!(!error.is_loss(), "{error}");
+    for page in [
+        "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>",
+        "<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken></NextContinuationToken></ListBucketResult>",
+        "<Error><Code>InternalError</Code></Error>",
+    ] {
+        let server = slow_stub(answer(200, "", page), Duration::ZERO).await;
+        let error = open("s3://n", &server.endpoint, S3_KEYS).list("s/").await.unwrap_err();
+        assert!(!error.is_loss(), "{error}");
+    }
 }
 
 #[tokio::test]
