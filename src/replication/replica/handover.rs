@@ -187,7 +187,9 @@ impl Verifier {
         let _alone = self.reading.lock().await;
         self.replicator.replicas.pending_changes.stalled.check(partition.log())?;
         let from_offset = from_offset.max(partition.log().start_offset());
-        let read = partition.log().begin_patch(from_offset..end_offset, PATCH_RUNS);
+        // The next damaged run may still be intact elsewhere.
+        let most_runs = if partition.is_lost(from_offset) { 1 } else { PATCH_RUNS };
+        let read = partition.log().begin_patch(from_offset..end_offset, most_runs);
         let patch = timeout(READ_WITHIN, read).await.map_err(|_| Obstacle::Stalled)??;
 
         // What no replica has is no reason to keep one.
