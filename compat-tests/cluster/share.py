@@ -1,5 +1,6 @@
 """Share groups on three brokers. The leader of a partition, its share coordinator and the group's coordinator are mostly different brokers."""
 
+import contextlib
 import threading
 import time
 
@@ -94,3 +95,23 @@ def test_a_share_group_gets_a_record_that_exceeds_the_read_memory() -> None:
         finally:
             worker.stopping.set()
             worker.join()
+
+
+def test_a_lock_that_times_out_follows_a_raised_delivery_limit() -> None:
+    with Cluster(voters=1, settings={"group.share.min.record.lock.duration.ms": 1000}) as cluster, contextlib.ExitStack() as members:
+        [node] = cluster.nodes.values()
+        configure = ("configs", "--alter", "--entity-type", "groups", "--entity-name", GROUP, "--add-config")
+        tool(*configure, "share.auto.offset.reset=earliest,share.record.lock.duration.ms=4000,share.delivery.count.limit=2", node=node)
+        tool("topics", "--create", "--topic", TOPIC, "--partitions", 1, node=node)
+        tool("console-producer", "--topic", TOPIC, node=node, given="job\n")
+
+        def deliver_to_new_member() -> None:
+            """It never polls again, so it never accepts the record."""
+            member = members.enter_context(ShareConsumer({"bootstrap.servers": node.bootstrap, "group.id": GROUP}))
+            member.subscribe([TOPIC])
+            eventually("the record is delivered", lambda: [message for message in member.poll(timeout=0.2) if message.error() is None], 30)
+
+        deliver_to_new_member()
+        deliver_to_new_member()
+        tool(*configure, "share.delivery.count.limit=5", node=node)
+        deliver_to_new_member()

@@ -10,6 +10,7 @@ use crate::config::BrokerConfig;
 use crate::coordinator::replica_log::ReplicaLog;
 use crate::group::GroupCoordinator;
 use crate::group::config::GroupConfig;
+use crate::group::environment::share_delivery;
 use crate::group::lost_tails::PartitionLeaders;
 use crate::group::telemetry::GroupMetrics;
 use crate::metrics::{Registry, table};
@@ -66,6 +67,9 @@ pub fn share_groups(
         metrics: Arc::new(ShareMetrics::new(metrics)),
     };
     let brokers = Arc::new(connections());
+    let (environment, for_limits) = (Arc::clone(groups.environment()), Arc::clone(&cluster));
+    let limits_of =
+        move |group_id: &Arc<str>| share_delivery(group_id, &environment.config(), &for_limits.image()).limits;
     let for_losses = Arc::clone(&cluster);
     let for_own_losses = Arc::clone(&cluster);
     let around = Surroundings {
@@ -83,7 +87,7 @@ pub fn share_groups(
     };
     let coordinator = Arc::new(ShareCoordinator::new(around, Arc::new(log), Arc::clone(clock)));
     let states = Arc::new(Persister { coordinator, brokers: Some(brokers), patience: PATIENCE });
-    let leaders = ShareLeaders::new(Arc::clone(&states), dead_letters);
+    let leaders = ShareLeaders::new(Arc::clone(&states), dead_letters, Box::new(limits_of));
     Arc::new(ShareGroups { groups, states, leaders })
 }
 

@@ -165,8 +165,12 @@ pub struct Taken {
     pub acquired: Vec<Acquired>,
 }
 
+/// Looks up the current limits of a group.
+pub type LimitsOf = Box<dyn Fn(&Arc<str>) -> Limits + Send + Sync>;
+
 pub struct ShareLeaders {
     states: Arc<Persister>,
+    limits_of: LimitsOf,
     pub dead_letters: DeadLetters,
     pub beginnings: Beginnings,
     /// Partitions with a task that writes to a dead letter topic.
@@ -191,10 +195,11 @@ fn told(error: ResponseError) -> ResponseError {
 }
 
 impl ShareLeaders {
-    pub fn new(states: Arc<Persister>, dead_letters: DeadLetters) -> Arc<Self> {
+    pub fn new(states: Arc<Persister>, dead_letters: DeadLetters, limits_of: LimitsOf) -> Arc<Self> {
         let (posting, beginnings, correcting) = Default::default();
         Arc::new(Self {
             states,
+            limits_of,
             dead_letters,
             beginnings,
             posting,
@@ -410,7 +415,7 @@ impl ShareLeaders {
                 return Ok(Taken::default());
             }
         };
-        self.watch(led, limits);
+        self.watch(led);
         drop(reading);
         let records = overlapping(records, &acquired);
         if led.has_some(limits) {
@@ -470,7 +475,7 @@ impl ShareLeaders {
             let written = leaders.write(&led, change.batches.clone()).await;
             led.delivery.lock().settle(&change, written.is_ok(), &limits, leaders.now_ms());
             led.waiting.interrupt();
-            leaders.watch(&led, &limits);
+            leaders.watch(&led);
             leaders.post(&led, &limits);
             written
         });
@@ -503,11 +508,11 @@ impl ShareLeaders {
     }
 
     /// Unlocks records when their time is over. There is one task for each partition with locked records.
-    fn watch(self: &Arc<Self>, led: &Arc<Led>, limits: &Limits) {
+    fn watch(self: &Arc<Self>, led: &Arc<Led>) {
         if led.delivery.lock().expires_ms() == i64::MAX || led.watched.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (leaders, led, limits) = (Arc::clone(self), Arc::clone(led), *limits);
+        let (leaders, led) = (Arc::clone(self), Arc::clone(led));
         tokio::spawn(async move {
             // Whoever loads the state again begins without locks.
             while leaders.known(&led.id).is_some_and(|known| Arc::ptr_eq(&known, &led)) {
@@ -525,6 +530,8 @@ impl ShareLeaders {
                     tokio::time::sleep(Duration::from_millis(left_ms)).await;
                     continue;
                 }
+                // On a busy partition this task never ends, so it must see a higher limit or a new dead letter topic.
+                let limits = (leaders.limits_of)(&led.id.group_id);
                 let changed = led.delivery.lock().expire(&limits, leaders.now_ms());
                 if !changed.is_empty() {
                     let records: i64 = changed.iter().map(|batch| batch.last_offset - batch.first_offset + 1).sum();
