@@ -114,11 +114,13 @@ struct Entry<S: Shard> {
     records: Vec<CoordinatorRecord>,
     followups: Vec<S::Followup>,
     replies: Vec<Reply>,
+    /// Whether it must not be stored without the entry before it.
+    continues: bool,
 }
 
 impl<S: Shard> Entry<S> {
     fn new(kind: Kind) -> Self {
-        Self { kind, records: Vec::new(), followups: Vec::new(), replies: Vec::new() }
+        Self { kind, records: Vec::new(), followups: Vec::new(), replies: Vec::new(), continues: false }
     }
 
     /// Whether something has to be written.
@@ -200,6 +202,14 @@ impl<S: Shard> Effects<S> {
     pub fn cut(&mut self) {
         if self.current.has_content() {
             self.entries.push(std::mem::replace(&mut self.current, Entry::new(Kind::Plain)));
+        }
+    }
+
+    /// As [`Self::cut`], but the following records fail if the earlier ones are too large for a batch.
+    pub fn continue_in_next_batch(&mut self) {
+        if self.current.has_content() {
+            self.cut();
+            self.current.continues = true;
         }
     }
 
@@ -668,12 +678,14 @@ impl<S: Shard> Worker<S> {
         }
         let max_bytes = self.max_batch_bytes();
         let mut refusal = None;
-        for entry in entries {
+        let mut entries = entries.into_iter().peekable();
+        while let Some(entry) = entries.next() {
             let bytes = entry.size_bound_bytes();
             if !entry.records.is_empty() && batch_size_bound_bytes(bytes) > max_bytes {
                 let error = AppendError::TooLarge { bytes: batch_size_bound_bytes(bytes), max_bytes };
                 tracing::warn!(partition = self.partition, %error, "records of a coordinator are too large for a batch");
-                self.undo(vec![entry], &error);
+                let rest = std::iter::from_fn(|| entries.next_if(|next| next.continues));
+                self.undo(std::iter::once(entry).chain(rest).collect(), &error);
                 refusal = Some(error);
             } else if let Some(error) = refusal.as_ref().filter(|_| !entry.has_content()) {
                 // Its replies say that the records before it are stored.

@@ -264,7 +264,7 @@ impl GroupShard {
         let keys = self.offsets.keys_of(group_id);
         tracing::info!(group = %group_id, offsets = keys.len(), "deleted the group");
         effects.cut();
-        self.remove_offsets(keys, true, effects);
+        self.remove_offsets(keys, offsets::Split::InOrder, effects);
         self.remove_group(group_id, effects);
         Ok(())
     }

@@ -21,6 +21,15 @@ const TOMBSTONES_PER_BATCH: usize = 500;
 /// First version of OffsetCommit in which clients expect `GroupIdNotFound` (KIP-848).
 const GROUP_NOT_FOUND_VERSION: i16 = 9;
 
+/// Whether the tombstones of offsets may go into several batches.
+#[derive(Clone, Copy)]
+pub(super) enum Split {
+    Never,
+    Independent,
+    /// The group's own tombstone may follow, and must not be stored without them.
+    InOrder,
+}
+
 impl GroupShard {
     /// OffsetCommit from a member, a consumer with manually assigned partitions, or an administrator. Returns one
     /// result per partition, in the order of the request.
@@ -231,14 +240,18 @@ impl GroupShard {
             }
         }
         self.metrics.deleted.increment(doomed.len() as u64);
-        self.remove_offsets(doomed, false, effects);
+        self.remove_offsets(doomed, Split::Never, effects);
         Ok(results)
     }
 
-    pub(super) fn remove_offsets(&mut self, keys: Vec<OffsetKey>, may_split: bool, effects: &mut GroupEffects) {
+    pub(super) fn remove_offsets(&mut self, keys: Vec<OffsetKey>, split: Split, effects: &mut GroupEffects) {
         for (index, key) in keys.into_iter().enumerate() {
-            if may_split && index % TOMBSTONES_PER_BATCH == 0 {
-                effects.cut();
+            if index % TOMBSTONES_PER_BATCH == 0 {
+                match split {
+                    Split::Never => {}
+                    Split::Independent => effects.cut(),
+                    Split::InOrder => effects.continue_in_next_batch(),
+                }
             }
             effects.append(offset_tombstone(&key.group, &key.topic, key.partition));
             effects.follow_up(Followup::Offset(self.offsets.remove(&key)));
@@ -257,7 +270,7 @@ impl GroupShard {
                 offsets = keys.len(),
                 "removed the offsets of topics that were deleted before"
             );
-            self.remove_offsets(keys, true, effects);
+            self.remove_offsets(keys, Split::Independent, effects);
         }
         let of_share_groups = self.groups.values().filter_map(|group| match group {
             Group::Share(group) => Some(group.topics().ids()),
@@ -277,7 +290,7 @@ impl GroupShard {
         if !keys.is_empty() {
             tracing::info!(partition = self.partition, offsets = keys.len(), "removed the offsets of deleted topics");
         }
-        self.remove_offsets(keys, true, effects);
+        self.remove_offsets(keys, Split::Independent, effects);
         let topic_ids: Vec<Uuid> = topics.iter().map(|(_, topic_id)| *topic_id).collect();
         self.share_forget_topics(&topic_ids, effects);
     }
@@ -309,7 +322,7 @@ impl GroupShard {
                     };
                     let (expired, all) = self.offsets.expired(&group_id, from, retention_ms, now_ms, is_in_use);
                     self.metrics.expired.increment(expired.len() as u64);
-                    self.remove_offsets(expired, true, effects);
+                    self.remove_offsets(expired, Split::InOrder, effects);
                     all
                 }
             };

@@ -239,8 +239,8 @@ impl GroupShard {
         GroupError::new(ResponseError::GroupIdNotFound, message)
     }
 
-    /// Puts a decision's changes into the log. Many targets may be split into several batches, and each of them can
-    /// fail and be reverted on its own. A target takes effect with its last record, so a part of one has no effect.
+    /// Puts a decision's changes into the log. Many targets may be split into several batches, and a batch that
+    /// fails takes the later ones along. A target takes effect with its last record, so a part of one has no effect.
     pub(super) fn append_changes<G: Recorded>(
         group_id: &Arc<str>,
         changes: Changes<G::Change>,
@@ -254,7 +254,7 @@ impl GroupShard {
                 // The first changes are at the end.
                 let of_batch = undo.split_off(undo.len() - in_batch);
                 effects.follow_up(G::followup(group_id.clone(), of_batch));
-                effects.cut();
+                effects.continue_in_next_batch();
                 (targets, in_batch) = (0, 0);
             }
             effects.append(G::record(group_id, change));
