@@ -2,7 +2,6 @@
 
 import contextlib
 import re
-import shutil
 from collections.abc import Iterator
 
 from kit import Site, Topic, same
@@ -109,36 +108,26 @@ def with_archive_compacted_at_its_end(folder: FolderStore) -> Iterator[tuple[Sit
     """Both replicas are stopped. Node 2 has the LOST records, and the bucket has others."""
     with Site(folder, {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}, outside=2) as site:
         _, former, other = site.nodes.values()
-        eager = {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 1}
+        eager = {"cleanup.policy": "delete", "segment.ms": 1, "min.cleanable.dirty.ratio": 0}
         topic = site.create("letters", eager | {"min.insync.replicas": 1, "remote.storage.enable": "false"}, replicas="2:3")
         topic.write(range(10), keys=2000)
         same(other.stop(), 0)
         topic.write(LOST, keys=2000)
         former.kill()
-        snapshot = shutil.copytree(former.folder / "data", site.folder / "snapshot")
 
         site.restart(other)
         elect(site, other)
         writer = topic.producer()
         topic.write(range(1000, 1015), writer, keys=2000)
-        for value in (b"value", None):
-            writer.produce(topic.name, value, b"deleted")
+        # Only a record without a key can go while it is the last one.
+        writer.produce(topic.name, b"value")
         same(writer.flush(30), 0)
-        eventually("the value is gone", lambda: len(list(topic.messages())) == 26)
+        site.alter(topic, "cleanup.policy=compact")
+        eventually("the last record is gone", lambda: len(list(topic.messages())) == 25)
 
-        # Only a second pass removes a tombstone, and only while all replicas are in sync.
-        site.alter(topic, "min.compaction.lag.ms=9000000000000")
-        site.restart(former)
-        until_in_sync(topic, {2, 3})
-        site.tool("leader-election", "--election-type", "preferred", "--all-topic-partitions")
-        site.alter(topic, "min.compaction.lag.ms=0")
-        eventually("the tombstone is gone", lambda: len(list(topic.messages())) == 25)
         site.alter(topic, "remote.storage.enable=true")
-        topic.until_archived(27)
-        same([former.stop(), other.stop()], [0, 0])
-
-        former.empty()
-        snapshot.rename(former.folder / "data")
+        topic.until_archived(26)
+        same(other.stop(), 0)
         yield site, topic
 
 
