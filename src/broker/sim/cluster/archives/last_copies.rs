@@ -434,6 +434,8 @@ async fn return_with_the_last_copy() {
     sleep(Duration::from_secs(60)).await;
     absent.life.go_on();
     history.world.await_reassignment(&[1, 3]).await;
+    // It removes nothing until the quorum has confirmed that it has the newest metadata.
+    sleep(Duration::from_secs(10)).await;
 
     let removed = absent.replicas.remove_strays(&absent.cluster.image(), 0, 1000).await.expect("a disk");
     assert_eq!((removed, absent.replicas.stray_count()), (PARTITIONS as usize - 1, 1));
