@@ -15,11 +15,11 @@ RESUMES_WITHIN_S = 7
 def write_until_refused(node: Node) -> int:
     """Single records, so that the mover empties their files. Returns how many were acknowledged."""
     producer = Producer({"bootstrap.servers": node.bootstrap, "linger.ms": 0, "retries": 0, "log_level": 0})
-    errors = []
+    errors: list[object] = []
     for number in range(100_000):
-        producer.produce("records", f"slow-{number}".encode(), on_delivery=lambda error, _: error and errors.append(error))
+        producer.produce("records", f"slow-{number}".encode(), on_delivery=lambda error, _: errors.append(error))
         producer.flush()
-        if errors:
+        if errors[-1]:
             return number
     raise AssertionError("the store has taken all records")
 
