@@ -83,6 +83,16 @@ def test_an_outdated_voter_does_not_lead_from_its_old_isr_when_the_others_are_re
         assert read(first, "records", "after") == RECORDS
 
 
+def restore_and_wake(cluster: Cluster) -> None:
+    controller, asleep, holder = cluster.nodes.values()
+    controller.empty()
+    shutil.copytree(cluster.folder / "backup", log_dirs(controller)[0])
+    cluster.restart(controller)
+    cluster.restart(holder)
+    resume(asleep)
+    eventually("both are in sync", lambda: in_sync(controller, "records") == [2], 30)
+
+
 def test_a_broker_that_has_slept_through_a_restore_does_not_lead_from_its_old_isr() -> None:
     with Cluster(voters=1, outside=2, settings=SHORT_SESSIONS) as cluster:
         controller, asleep, holder = cluster.nodes.values()
@@ -94,12 +104,7 @@ def test_a_broker_that_has_slept_through_a_restore_does_not_lead_from_its_old_is
         write(holder, "records", "after")
 
         assert holder.stop() == controller.stop() == 0
-        controller.empty()
-        shutil.copytree(cluster.folder / "backup", log_dirs(controller)[0])
-        cluster.restart(controller)
-        cluster.restart(holder)
-        resume(asleep)
-        eventually("both are in sync", lambda: in_sync(controller, "records") == [2], 30)
+        restore_and_wake(cluster)
         assert read(controller, "records", "after") == RECORDS
 
 
@@ -116,12 +121,7 @@ def test_a_broker_that_has_slept_through_a_move_and_a_restore_offers_its_copy() 
 
         assert holder.stop() == controller.stop() == 0
         holder.empty()
-        controller.empty()
-        shutil.copytree(cluster.folder / "backup", log_dirs(controller)[0])
-        cluster.restart(controller)
-        cluster.restart(holder)
-        resume(asleep)
-        eventually("both are in sync", lambda: in_sync(controller, "records") == [2], 30)
+        restore_and_wake(cluster)
         assert read(controller, "records", "before") == RECORDS
 
 

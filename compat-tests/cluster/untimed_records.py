@@ -1,7 +1,5 @@
 """Records without a timestamp expire by the time that the broker has had them."""
 
-import time
-
 from confirmed_retention import QUICK, until_cleaned
 from losses import create
 from nodes import Cluster, Node, eventually, tool
@@ -40,7 +38,6 @@ def test_records_without_a_timestamp_expire_also_after_a_restart() -> None:
         assert node.stop() == 0
 
         # One check only, so the earlier process must have noted their age.
-        time.sleep(1)
-        node.settings |= {"log.retention.ms": 1000, "log.retention.check.interval.ms": 3_600_000}
+        node.settings |= {"log.retention.ms": 1, "log.retention.check.interval.ms": 3_600_000}
         cluster.restart(node)
         eventually("they expire", lambda: log_start(node) == 1)
