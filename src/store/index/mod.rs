@@ -252,7 +252,7 @@ impl Index {
     }
 
     fn write(&self, Batch { inner: mut batch, runs, only_appends }: Batch) -> Result<(), StoreError> {
-        // If RocksDB has flushed by itself under an older version, a recovery adds runs that are there already. A second pack with them would double them.
+        // If RocksDB has flushed by itself, a recovery adds runs that are there already. A second pack with them would double them.
         let may_be_there = self.may_pack() && !self.is_recovered.load(Ordering::Relaxed);
         match only_appends && !may_be_there {
             true => self.append_runs(runs, &mut batch)?,

@@ -1,11 +1,13 @@
-//! Keeps RocksDB's own flushes from counting.
+//! Guards against flushes that RocksDB makes by itself.
 //!
-//! After its manifest has met a full disk, RocksDB waits for room and then flushes all memtables. No option turns that
-//! off. They may have rows that point into a file whose own row comes with the next checkpoint. A start would delete
-//! that file.
+//! After a write to its manifest has failed on a full disk, RocksDB waits for room and then flushes all memtables. No
+//! option turns that off. A run's row can then point into a file whose own row comes only with the next checkpoint.
+//! The next start would delete that file.
 //!
-//! So its first refusal ends its background work. It may have flushed before anybody has heard of one. So a key is in
-//! the memtables from the first change after a flush until the next flush, and a start replaces an index that has it.
+//! There are two guards:
+//! - The first failed write stops RocksDB's background work.
+//! - RocksDB may have flushed before any write fails. So the memtables have a marker key between two checkpoints. A
+//!   start that finds this key on the disk rebuilds the index from its copy.
 
 use rocksdb::WriteBatch;
 use std::sync::atomic::Ordering;

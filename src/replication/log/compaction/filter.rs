@@ -97,8 +97,9 @@ impl Filter<'_> {
             && header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms)
     }
 
-    /// A horizon in the dirty part may be another replica's, while this log still has the deleted values. Whoever has
-    /// just read those needs time to reach the tombstone. Half is enough, or each retry of a pass would rewrite the batch.
+    /// A follower copies a tombstone with the leader's delete horizon, but may still have the deleted value. A reader of
+    /// that value needs time to reach the tombstone. Half of `delete.retention.ms` counts as enough, or each retry of a
+    /// pass would rewrite the batch.
     fn has_early_horizon(&self, header: &BatchHeader) -> bool {
         let earliest_ms = self.now_ms.saturating_add(self.delete_retention_ms / 2);
         header.last_offset() >= self.clean_end && header.delete_horizon_ms().is_some_and(|ms| ms < earliest_ms)

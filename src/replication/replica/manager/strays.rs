@@ -329,7 +329,7 @@ impl ReplicaManager {
         self.recognised.lock().take();
     }
 
-    /// Those of these that are strays stay for good.
+    /// Marks the strays among these partitions as kept, so that only a person removes them.
     pub fn keep_strays(&self, ids: &[TopicIdPartition]) {
         for id in ids {
             self.change_stray(id, |stray| stray.is_over = false);
