@@ -8,8 +8,10 @@
 //! 'e' + index (u64 BE)      a log entry
 //! 'm' + slot (u8)           a marker
 //! 's' + chunk (u32 BE)      the snapshot: chunk 0 is its description, the others are its bytes in order
+//! 'w' + sequence (u64 BE)   the last write (`gaps.rs`)
 //! ```
 
+mod gaps;
 mod private;
 mod sync_mark;
 mod torn;
@@ -258,15 +260,21 @@ impl DiskQuorumStore {
             true => Err(QuorumStoreError::LostWrites { path: path.to_owned() }),
             false => Ok(()),
         };
-        synced.and_then(|_| sync_mark::recoverable(path)).map(check).transpose()?;
+        let found = sync_mark::recoverable(path);
+        found.as_ref().map(|found| check(found.last)).transpose()?;
 
         cut(Faults::BeforeOtherWrites)?;
+        if let Some(sequence) = found.and_then(|found| found.gap_after) {
+            check(sequence)?;
+            gaps::set_later_logs_aside(path).map_err(|error| failed(error.to_string()))?;
+        }
         let db = match DB::open(&options(), path) {
             Err(error) if error.kind() == ErrorKind::Corruption && cut(Faults::All)? => DB::open(&options(), path),
             opened => opened,
         };
         let db = db.map_err(|error| failed(error.into_string()))?;
         check(db.latest_sequence_number())?;
+        gaps::begin(&db).map_err(|error| failed(error.into_string()))?;
 
         if let Err(error) = private::keep_private(path) {
             let path = path.display();
@@ -289,7 +297,7 @@ impl DiskQuorumStore {
 
     fn write_once(&self, writes: &[QuorumWrite], durability: Durability) -> Result<(), QuorumStoreError> {
         let mut synced = self.synced.lock();
-        let batch = batch_of(writes, *synced);
+        let mut batch = batch_of(writes, *synced);
         let mut how = WriteOptions::default();
         how.set_sync(durability == Durability::Synced);
         let failed =
@@ -298,6 +306,7 @@ impl DiskQuorumStore {
         let _running = self.writes.run();
         self.with_db(|db| {
             sync_mark::flush_if_log_is_gone(db).map_err(failed)?;
+            gaps::link(&mut batch, db);
             spare::lend(self.directory(), needed_bytes, || db.write_opt(batch, &how)).map_err(failed)?;
             if durability == Durability::Synced {
                 sync_mark::flush_if_log_is_gone(db).map_err(failed)?;

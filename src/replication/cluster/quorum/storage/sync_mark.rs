@@ -32,12 +32,22 @@ pub fn read(folder: &Path) -> io::Result<Option<u64>> {
     Ok(text.split_whitespace().next().and_then(|sequence| sequence.parse().ok()))
 }
 
-/// The sequence number that the store has. This changes no file, so people can still put a missing one back.
-pub fn recoverable(folder: &Path) -> Option<u64> {
+/// What a store has, in sequence numbers.
+pub struct Recoverable {
+    pub last: u64,
+    /// The last write before the first that is missing.
+    pub gap_after: Option<u64>,
+}
+
+/// This changes no file, so people can still put a missing one back.
+pub fn recoverable(folder: &Path) -> Option<Recoverable> {
     let mut options = super::options();
     options.create_if_missing(false);
     options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
-    DB::open_for_read_only(&options, folder, false).ok().map(|db| db.latest_sequence_number())
+    let db = DB::open_for_read_only(&options, folder, false).ok()?;
+
+    let ends = super::gaps::ends(&db).unwrap_or_default();
+    Some(Recoverable { last: db.latest_sequence_number(), gap_after: ends.first().copied().filter(|_| ends.len() > 1) })
 }
 
 /// If the log was deleted or emptied under a running store, only the memory has its writes. A flush saves them, and
@@ -74,9 +84,11 @@ impl LogCopies {
     }
 }
 
-fn logs(folder: &Path) -> io::Result<Vec<PathBuf>> {
+/// The oldest first.
+pub fn logs(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+    paths.sort_by_key(|path| (path.as_os_str().len(), path.clone()));
     Ok(paths)
 }
 
