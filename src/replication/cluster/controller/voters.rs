@@ -16,7 +16,6 @@ use crate::cluster::metadata::members::MemberChange;
 use crate::cluster::quorum::members::{ALIVE, Members};
 use crate::cluster::quorum::raft::MemberId;
 use crate::cluster::{ApiError, Decision, MetadataImage};
-use crate::types::BrokerId;
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -76,8 +75,8 @@ impl VoteKeeper {
         let (voters, all) = members.membership();
         self.count_streaks(&all);
 
-        if let Some(goal) = self.unfinished_change() {
-            return self.change_voters(goal).await;
+        if let Some(goal) = members.unfinished_change() {
+            return members.replace_voters(goal).await;
         }
         if !voters.contains(&members.member) {
             members.resign().await;
@@ -96,7 +95,7 @@ impl VoteKeeper {
         let candidates: Vec<Candidate> =
             settled.map(|one| self.candidate(*one, voters.contains(one), &image)).collect();
         if let Some(next) = seats::next_voters(&candidates, image.is_balancing()) {
-            return self.change_voters(next).await;
+            return members.replace_voters(next).await;
         }
 
         let is_gone = |one: &MemberId| {
@@ -160,25 +159,6 @@ impl VoteKeeper {
             removal,
             choice: image.member_notes().votes.get(&id).copied(),
         }
-    }
-
-    /// Raft changes voters in two steps. If the leader fails between them, both the old and the new majority are needed.
-    fn unfinished_change(&self) -> Option<BTreeSet<MemberId>> {
-        let metrics = self.members.raft.server_metrics();
-        let now = metrics.borrow();
-        now.membership_config.membership().get_joint_config().get(1).cloned()
-    }
-
-    async fn change_voters(&self, next: BTreeSet<MemberId>) -> Result<(), ApiError> {
-        let ids: Vec<BrokerId> = next.iter().map(|member| member.node_id).collect();
-        let keeps_vote = next.contains(&self.members.member);
-        self.members.change(ChangeMembers::ReplaceAllVoters(next)).await?;
-        tracing::info!(voters = ?ids, "the metadata quorum has new voters");
-
-        if !keeps_vote {
-            self.members.resign().await;
-        }
-        Ok(())
     }
 
     async fn forget(&self, gone: MemberId) -> Result<(), ApiError> {

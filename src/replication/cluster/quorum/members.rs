@@ -184,6 +184,10 @@ impl Members {
     /// One step: newcomers get the log first, and votes when they have it.
     async fn take_up(&self) -> Result<(), String> {
         let _only_change = self.changing.lock().await;
+        if let Some(goal) = self.unfinished_change() {
+            return self.replace_voters(goal).await.map_err(|error| error.to_string());
+        }
+
         let (voters, members) = self.membership();
         let newcomers = std::mem::take(&mut *self.newcomers.lock());
         let mut moved: BTreeMap<MemberId, BasicNode> = self.own_move().into_iter().collect();

@@ -1,5 +1,6 @@
 //! Several nodes in one process: elections, partitions of the network, snapshots, restarts, directories that are lost.
 
+use futures_util::FutureExt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -166,6 +167,26 @@ async fn a_quorum_keeps_its_metadata_when_all_nodes_restart() {
         quorum.up(node).await;
     }
     assert_eq!(*quorum.agree().await, *before);
+}
+
+/// Until then, the quorum needs the majorities of both sets of voters.
+#[tokio::test(start_paused = true)]
+async fn a_change_of_voters_that_has_stopped_halfway_is_finished() {
+    let quorum = Quorum::start(3).await;
+    let leader = quorum.leader().await;
+    let Part::Voter(voter) = leader.part() else { panic!("it has no vote") };
+    let members = voter.members();
+
+    let only_change = members.changing.lock().await;
+    let other = members.membership().0.into_iter().find(|member| *member != members.member).unwrap();
+    // The caller takes the second step.
+    assert!(members.replace_voters([members.member, other].into()).now_or_never().is_none());
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(members.unfinished_change().is_some());
+
+    drop(only_change);
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(members.unfinished_change(), None);
 }
 
 /// Under its old identity, an empty node could help to elect one that lacks what was committed.

@@ -122,6 +122,25 @@ impl Members {
         self.raft.runtime_config().heartbeat(true);
     }
 
+    /// Raft changes voters in two steps. If the leader fails between them, both the old and the new majority are needed.
+    pub(crate) fn unfinished_change(&self) -> Option<BTreeSet<MemberId>> {
+        let metrics = self.raft.server_metrics();
+        let now = metrics.borrow();
+        now.membership_config.membership().get_joint_config().get(1).cloned()
+    }
+
+    pub(crate) async fn replace_voters(&self, next: BTreeSet<MemberId>) -> Result<(), ApiError> {
+        let ids: Vec<BrokerId> = next.iter().map(|member| member.node_id).collect();
+        let keeps_vote = next.contains(&self.member);
+        self.change(ChangeMembers::ReplaceAllVoters(next)).await?;
+        tracing::info!(voters = ?ids, "the metadata quorum has new voters");
+
+        if !keeps_vote {
+            self.resign().await;
+        }
+        Ok(())
+    }
+
     pub(crate) async fn change(&self, change: ChangeMembers<MemberId, BasicNode>) -> Result<(), ApiError> {
         // Whoever loses its vote goes on as a learner.
         match self.raft.change_membership(change, true).await {
