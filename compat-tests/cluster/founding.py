@@ -10,7 +10,9 @@ import tempfile
 import time
 from collections.abc import Iterator
 
+from losses import RECORDS, create, read, write
 from nodes import CLUSTER_ID, OTTLA, Cluster, Node, eventually, free_ports, tool, until
+from replication import in_sync
 from runner import Schedule
 
 
@@ -321,3 +323,168 @@ def test_a_broker_does_not_register_with_a_second_quorum() -> None:
         obstacle.rmdir()
         broker.start()
         cluster.until_ready()
+
+
+def become_broker(node: Node) -> None:
+    node.settings["process.roles"] = "broker"
+    node.settings["listeners"] = f"PLAINTEXT://{node.bootstrap}"
+
+
+def test_a_former_controller_does_not_register_with_a_second_quorum() -> None:
+    with machines(2) as made:
+        quorums = {number: f"{number}@127.0.0.1:{port}" for number, port in made.controllers.items()}
+        former = made.node(1, [], controller_quorum_bootstrap_servers=None, controller_quorum_voters=quorums[1])
+        until("it is ready", former.start().is_ready)
+        create(former, "letters", "1")
+        write(former, "letters", "kept")
+        assert former.stop() == 0
+        before = dict(former.settings)
+
+        empty = made.node(2, [], controller_quorum_bootstrap_servers=None, controller_quorum_voters=quorums[2], process_roles="controller")
+        empty.settings["listeners"] = f"CONTROLLER://127.0.0.1:{made.controllers[2]}"
+        empty.start()
+        become_broker(former)
+        former.settings["controller.quorum.voters"] = quorums[2]
+        former.start()
+        until("it joins, or says why not", lambda: "two metadata quorums have this cluster id" in former.log or former.is_ready())
+        assert not former.is_ready(), "it has joined the second quorum"
+
+        former.kill()
+        empty.kill()
+        former.settings = before
+        until("it is ready again", former.start().is_ready)
+        assert read(former, "letters", "kept") == RECORDS
+
+
+def test_a_former_controller_goes_on_as_a_broker_of_its_own_quorum() -> None:
+    with machines() as made:
+        made.grow()
+        first, _, former = made.nodes.values()
+        create(first, "letters", "3")
+        write(first, "letters", "before")
+        tool("metadata-quorum", "remove-controller", "--controller-id", 3, node=first)
+        assert former.stop() == 0
+
+        become_broker(former)
+        until("it is ready", former.start().is_ready)
+        write(former, "letters", "after")
+        assert (read(former, "letters", "before"), read(former, "letters", "after")) == (RECORDS, RECORDS)
+        assert "two metadata quorums" not in former.log
+
+
+def test_a_former_controller_goes_on_as_a_broker_while_the_others_list_it_as_a_voter() -> None:
+    with Cluster() as cluster:
+        first, _, former = cluster.nodes.values()
+        create(first, "letters", "3")
+        write(first, "letters", "before")
+        assert former.stop() == 0
+
+        become_broker(former)
+        former.settings["controller.quorum.voters"] = first.settings["controller.quorum.voters"].rsplit(",", 1)[0]
+        cluster.restart(former)
+        write(former, "letters", "after")
+        assert (read(former, "letters", "before"), read(former, "letters", "after")) == (RECORDS, RECORDS)
+        assert "two metadata quorums" not in former.log
+
+
+LOST_METADATA = "has records, but has lost its metadata"
+# Nodes that agree to begin a cluster are ready sooner than this.
+FOUNDING_S = 4
+
+
+def start_together(nodes: list[Node]) -> None:
+    for node in nodes:
+        node.start()
+    for node in nodes:
+        until(f"node {node.node_id} is ready", node.is_ready)
+
+
+@contextlib.contextmanager
+def voters_with_other_addresses() -> Iterator[list[Node]]:
+    """Three voters with records. None can tell which address in `controller.quorum.bootstrap.servers` is its own."""
+    with machines() as made:
+        servers = ",".join(f"127.0.0.2:{port}" for port in made.controllers.values())
+        for number, port in made.controllers.items():
+            listeners = f"PLAINTEXT://127.0.0.1:{made.clients[number]},CONTROLLER://:{port}"
+            advertised = f"PLAINTEXT://127.0.0.1:{made.clients[number]},CONTROLLER://127.0.0.1:{port}"
+            made.node(number, [], listeners=listeners, advertised_listeners=advertised, controller_quorum_bootstrap_servers=servers)
+        nodes = list(made.nodes.values())
+        start_together(nodes)
+
+        create(nodes[0], "letters", "1:2:3", "--config", "min.insync.replicas=2")
+        write(nodes[0], "letters", "kept")
+        yield nodes
+
+
+def stop_together(nodes: list[Node]) -> None:
+    for node in nodes:
+        node.process.terminate()
+    assert [node.process.wait(60) for node in nodes] == [0] * len(nodes)
+
+
+def lose_metadata(node: Node) -> None:
+    (node.folder / "data" / "quorum").rename(node.folder / "quorum")
+
+
+def put_metadata_back(node: Node) -> None:
+    node.kill()
+    shutil.rmtree(node.folder / "data" / "quorum")
+    (node.folder / "quorum").rename(node.folder / "data" / "quorum")
+
+
+def assert_no_cluster_begins(nodes: list[Node], lost: list[Node]) -> None:
+    def is_any_ready() -> bool:
+        return any(node.is_ready() for node in nodes)
+
+    until("they begin a cluster, or say why not", lambda: all(LOST_METADATA in node.log for node in lost) or is_any_ready())
+    deadline = time.monotonic() + FOUNDING_S
+    until("they have had time to begin one", lambda: is_any_ready() or time.monotonic() > deadline)
+    assert not is_any_ready(), "a new cluster has begun over the records"
+
+
+def assert_records_are_kept(node: Node) -> None:
+    eventually("all replicas are in sync", lambda: in_sync(node, "letters") == [3], 60)
+    assert read(node, "letters", "kept") == RECORDS
+
+
+def test_voters_that_all_lost_their_metadata_begin_no_cluster() -> None:
+    with voters_with_other_addresses() as nodes:
+        stop_together(nodes)
+        for node in nodes:
+            lose_metadata(node)
+            node.start()
+        assert_no_cluster_begins(nodes, lost=nodes)
+
+        for node in nodes:
+            put_metadata_back(node)
+        start_together(nodes)
+        assert_records_are_kept(nodes[0])
+
+
+def test_an_empty_voter_begins_no_cluster_with_two_that_lost_their_metadata() -> None:
+    with voters_with_other_addresses() as nodes:
+        empty, *lost = nodes
+        stop_together(nodes)
+        empty.empty()
+        for node in lost:
+            lose_metadata(node)
+        for node in nodes:
+            node.start()
+        assert_no_cluster_begins(nodes, lost)
+
+        for node in lost:
+            put_metadata_back(node)
+        start_together(lost)
+        until("the empty node joins them", empty.is_ready)
+        assert_records_are_kept(empty)
+
+
+def test_one_voter_that_lost_its_metadata_comes_back_by_itself() -> None:
+    with voters_with_other_addresses() as nodes:
+        lost = nodes[0]
+        assert lost.stop() == 0
+        lose_metadata(lost)
+
+        until("it is ready", lost.start().is_ready)
+        assert_records_are_kept(lost)
+        until_all_vote(lost, [1, 2, 3])

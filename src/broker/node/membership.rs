@@ -275,6 +275,7 @@ pub(super) async fn open_cluster(
             is_self_managed: note.is_some(),
             joins: has_joined(config)?,
             may_have_grown: store.as_deref().map_or(Ok(false), |store| backups::may_have_grown(config, store))?,
+            has_lost_metadata: identity.has_lost_metadata,
         },
         restores_without: backups::not_awaited(config, store.as_deref())?,
         transport,

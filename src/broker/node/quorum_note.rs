@@ -1,4 +1,5 @@
 //! A broker that is no controller notes which quorum it follows and how far, because it keeps no metadata that would say so.
+//! A controller notes only the quorum, for the case that it loses that role.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -82,9 +83,19 @@ fn parse_position(line: &str) -> Option<Position> {
 /// Before the broker gets replicas. Without the note, its next start would follow any quorum. On a full disk, the
 /// start has freed a part of the reserve.
 pub(super) fn write(config: &BrokerConfig, image: &MetadataImage) -> Result<(), NodeError> {
-    let Some(quorum) = quorum_id::of(image).filter(|_| !config.is_controller()) else { return Ok(()) };
+    let Some(quorum) = quorum_id::of(image) else { return Ok(()) };
 
     let directory = config.metadata_log_dir();
+    if config.is_controller() {
+        // This run does not need the note, so its start neither waits nor fails for it.
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = write_in(&directory, quorum) {
+                tracing::warn!(%error, file = FILE, "cannot note the id of the metadata quorum");
+            }
+        });
+        return Ok(());
+    }
+
     write_in(&directory, quorum).map_err(|error| {
         let path = directory.join(FILE);
         let advice = format!("{}: {error}. Make this directory writable, or free some space in it", path.display());

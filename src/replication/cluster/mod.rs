@@ -134,6 +134,8 @@ pub struct Founding {
     pub remembered_quorum: Option<Uuid>,
     /// Whether other voters may have joined since this one's backup. Then it does not go on alone with it.
     pub may_have_grown: bool,
+    /// Whether this node has records, but no metadata any more. Then no quorum begins with it.
+    pub has_lost_metadata: bool,
 }
 
 #[derive(Clone, Copy, Debug)]

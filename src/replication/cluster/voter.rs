@@ -195,8 +195,14 @@ impl Voter {
         task::spawn(proposer.run(queue));
         let watch = LeaderWatch::new(member, raft.clone(), network.contacts.clone(), timing.elections(), floor);
         tasks.spawn(Elector { watch: watch.clone(), network: network.clone() }.run());
-        let members =
-            Arc::new(Members::new(network.clone(), raft.clone(), publisher.clone(), voters.clone(), told.clone()));
+        let members = Arc::new(Members::new(
+            network.clone(),
+            raft.clone(),
+            publisher.clone(),
+            voters.clone(),
+            told.clone(),
+            founding.has_lost_metadata,
+        ));
         tasks.spawn(members.clone().run());
         let proposals = Proposals::new(sender, watch.clone(), metrics);
         let own = proposals.clone();

@@ -35,6 +35,9 @@ const PAUSE_ALONE: Duration = Duration::from_secs(2);
 /// How long somebody must object to this node before it gives up: what he knows may be of a run that has just ended.
 const OBJECTION_PATIENCE: Duration = Duration::from_secs(10);
 
+/// The one objection that a node outwaits: it ends when a controller with the metadata starts.
+const LOST_METADATA: &str = "has records, but has lost its metadata. Start a controller that has them, or put its folder quorum/ back from a backup. To begin a new cluster without the records, move the contents of its log directories away";
+
 /// When it is told what is waited for: first after this time, then as often.
 const TELL_AFTER: Duration = Duration::from_secs(3);
 
@@ -145,6 +148,7 @@ impl Founder {
             let is_listed = self.is_alone || self.is_named() || met.has_met_itself;
             let former = self.former_quorum();
             let waits = match objection {
+                Some(why) if why.ends_with(LOST_METADATA) => why,
                 Some(why) => {
                     let since = *objected_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > OBJECTION_PATIENCE {
@@ -154,6 +158,7 @@ impl Founder {
                 }
                 None if met.is_there_a_quorum => "the quorum's leader, to take up this voter".to_owned(),
                 None if !met.missing.is_empty() => format!("the other voters: {}", met.missing.join("; ")),
+                None if self.founding.has_lost_metadata => lost_metadata(self.network.member.node_id),
                 None if former.is_some() => former.unwrap_or_default(),
                 None if !is_listed => {
                     "a metadata quorum: this node cannot begin one, because controller.quorum.bootstrap.servers does not name it".to_owned()
@@ -488,6 +493,11 @@ impl Founder {
         met.is_there_a_quorum |= other.has_log;
         met.members.insert(other.member, BasicNode::new(address));
     }
+}
+
+/// Why no quorum may begin with this node.
+pub(crate) fn lost_metadata(node_id: BrokerId) -> String {
+    format!("node {node_id} {LOST_METADATA}")
 }
 
 /// Whether the quorum that a store is of was found to be the second one of its cluster.

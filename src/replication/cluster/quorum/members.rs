@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::addresses::Addresses;
 use super::contacts::Contacts;
+use super::form::lost_metadata;
 use super::raft::message::{Introduction, Request, Response};
 use super::raft::network::Network;
 use super::raft::{MemberId, Raft};
@@ -38,6 +39,8 @@ pub struct Members {
     pub voters: BTreeMap<BrokerId, String>,
     /// As others are told them: `controller.quorum.bootstrap.servers` has no ids, so they get negative ones.
     told: BTreeMap<BrokerId, String>,
+    /// Whether this node has started with records, but without metadata.
+    has_lost_metadata: bool,
     /// Who asked to be taken up, or has moved.
     newcomers: Mutex<BTreeMap<BrokerId, Newcomer>>,
     somebody_came: Notify,
@@ -60,11 +63,22 @@ impl Members {
         publisher: Arc<Publisher>,
         voters: BTreeMap<BrokerId, String>,
         told: BTreeMap<BrokerId, String>,
+        has_lost_metadata: bool,
     ) -> Self {
-        let (member, contacts) = (network.member, network.contacts.clone());
-        let (newcomers, somebody_came, strangers) = (Mutex::default(), Notify::new(), Mutex::default());
-        let changing = tokio::sync::Mutex::default();
-        Self { member, raft, contacts, publisher, changing, network, voters, told, newcomers, somebody_came, strangers }
+        Self {
+            member: network.member,
+            raft,
+            contacts: network.contacts.clone(),
+            publisher,
+            changing: tokio::sync::Mutex::default(),
+            network,
+            voters,
+            told,
+            has_lost_metadata,
+            newcomers: Mutex::default(),
+            somebody_came: Notify::new(),
+            strangers: Mutex::default(),
+        }
     }
 
     fn book(&self) -> &Addresses {
@@ -116,6 +130,10 @@ impl Members {
 
     /// Why the other one cannot be in a quorum with this node.
     fn objection(&self, other: &Introduction, has_log: bool) -> Option<String> {
+        if self.has_lost_metadata && !has_log && !other.has_log {
+            return Some(lost_metadata(self.member.node_id));
+        }
+
         let id = other.member.node_id;
         let is_named = |voters: &BTreeMap<BrokerId, String>| voters.keys().all(|id| *id >= 0);
         if !is_named(&other.voters) || !is_named(&self.told) {
