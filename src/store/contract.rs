@@ -120,6 +120,15 @@ pub trait LogStore: StoreStatus {
         limit: usize,
     ) -> BoxFuture<Result<Vec<RunInfo>, StoreError>>;
 
+    /// A truncation at this offset has not shortened the run before it. Returns how many of the bytes in
+    /// [`Self::size_bytes`] may be truncated ones for that reason, at most.
+    fn truncated_bytes(&self, local_id: LocalId, end_offset: i64) -> BoxFuture<Result<u64, StoreError>> {
+        let runs = self.list_runs(local_id, end_offset - 1, 1);
+        Box::pin(async move {
+            Ok(runs.await?.first().filter(|run| run.last_offset < end_offset).map_or(0, |run| run.length_bytes))
+        })
+    }
+
     /// The first run from `from_offset` on whose largest timestamp is at least `timestamp_ms`.
     fn find_timestamp(
         &self,

@@ -411,6 +411,14 @@ impl LogStore for DiskStore {
         })
     }
 
+    fn truncated_bytes(&self, local_id: LocalId, end_offset: i64) -> BoxFuture<Result<u64, StoreError>> {
+        let shared = self.shared.clone();
+        self.pool.run(move || {
+            shared.index.wait_for(local_id);
+            shared.reader.truncated_bytes(local_id, end_offset)
+        })
+    }
+
     fn find_timestamp(
         &self,
         local_id: LocalId,

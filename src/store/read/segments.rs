@@ -94,6 +94,19 @@ impl Reader {
         }))
     }
 
+    /// As [`crate::LogStore::truncated_bytes`]. The row of a segment also counts the runs that were truncated whole.
+    pub(crate) fn truncated_bytes(&self, local_id: LocalId, end_offset: i64) -> Result<u64, StoreError> {
+        let first = self.live_rows(local_id, end_offset - 1)?.0.next().transpose()?;
+        let Some(row) = first.filter(|(_, run)| run.last_offset < end_offset) else { return Ok(0) };
+
+        let mut whole_bytes = 0;
+        if row.1.is_undivided() {
+            let whole_runs = self.runs_of_segment(row, 0)?.filter(|(_, run)| run.last_offset < row.1.last_offset);
+            whole_bytes = whole_runs.map(|(_, run)| u64::from(run.length_bytes)).sum();
+        }
+        Ok(u64::from(row.1.length_bytes).saturating_sub(whole_bytes))
+    }
+
     /// The run that begins at `base_offset`.
     pub(super) fn run_at(&self, local_id: LocalId, base_offset: i64) -> Result<Option<RunValue>, StoreError> {
         let found = match self.index.run_before(local_id, base_offset)? {

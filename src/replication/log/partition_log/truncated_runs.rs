@@ -31,8 +31,7 @@ impl PartitionLog {
         let place = self.place();
         let mut bytes = 0;
         for end_offset in self.truncated_at()?.into_iter().filter(|offset| *offset > from_offset) {
-            let runs = place.store.list_runs(place.local_id, end_offset - 1, 1).await?;
-            bytes += runs.first().filter(|run| run.last_offset < end_offset).map_or(0, |run| run.length_bytes);
+            bytes += place.store.truncated_bytes(place.local_id, end_offset).await?;
         }
         Ok(bytes)
     }
