@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::types::piece::Piece;
 use crate::{
-    AdoptedLog, BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, Replacement, Reserve,
-    Retention, Run, RunInfo, Select, Space, StateKind, StoreError, Write, WrittenEnd,
+    AdoptedLog, BoxFuture, Condition, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, Replacement,
+    Reserve, Retention, Run, RunInfo, Select, Space, StateKind, StoreError, Write, WrittenEnd,
 };
 
 /// One log directory, for those who own it. `disk::DiskStore` and `MemoryStore` of the tests pass the same conformance
@@ -146,6 +146,12 @@ pub trait LogStore: StoreStatus {
     /// Replaces runs with new content. Returns false, and changes nothing, if the runs have changed since they were read: then the caller must read them again.
     /// A crash may bring back the old content.
     fn replace(&self, replacement: Replacement) -> BoxFuture<Result<bool, StoreError>>;
+
+    /// As [`Self::replace`], if the condition holds after the store has found the runs. Runs that were truncated and
+    /// written again can have the same [`RunInfo`] as those that were read. Only the caller can tell them apart.
+    fn replace_if(&self, replacement: Replacement, condition: Condition) -> BoxFuture<Result<bool, StoreError>> {
+        if condition() { self.replace(replacement) } else { Box::pin(async { Ok(false) }) }
+    }
 
     /// Ends when no crash can take back the replacements that have ended so far. It goes on if the future is dropped.
     fn sync_replacements(&self) -> BoxFuture<Result<(), StoreError>>;

@@ -45,8 +45,9 @@ use super::write::spool::replay::{self, replay};
 use super::write::spool::{Backlog, Spool};
 use super::write::writer::{Start, Writer};
 use super::{
-    AdoptedLog, BoxFuture, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest, Replacement,
-    Reserve, Retention, Run, RunInfo, Select, Space, StateKind, StoreAdmin, StoreError, StoreSpace, StoreStatus, Write,
+    AdoptedLog, BoxFuture, Condition, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest,
+    Replacement, Reserve, Retention, Run, RunInfo, Select, Space, StateKind, StoreAdmin, StoreError, StoreSpace,
+    StoreStatus, Write,
 };
 use crate::types::piece::Piece;
 
@@ -470,8 +471,12 @@ impl LogStore for DiskStore {
     }
 
     fn replace(&self, replacement: Replacement) -> BoxFuture<Result<bool, StoreError>> {
+        self.replace_if(replacement, Box::new(|| true))
+    }
+
+    fn replace_if(&self, replacement: Replacement, condition: Condition) -> BoxFuture<Result<bool, StoreError>> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        self.shared.moves.ask(Job::Replace(replacement, sender));
+        self.shared.moves.ask(Job::Replace(replacement, condition, sender));
         // A mover that stops drops the sender.
         Box::pin(async move { receiver.await.unwrap_or(Err(StoreError::Closed)) })
     }

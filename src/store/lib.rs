@@ -203,6 +203,9 @@ pub struct Replacement {
     pub state: Vec<StateRow>,
 }
 
+/// Says whether a [`Replacement`] is still wanted. It must not block.
+pub type Condition = Box<dyn FnOnce() -> bool + Send>;
+
 /// Whole record batches that become one run.
 #[derive(Clone, Debug)]
 pub struct NewRun {

@@ -222,7 +222,7 @@ pub struct PartitionLog {
     truncating: AtomicBool,
     /// The lowest end of all truncations since [`FutureLog`] looked.
     truncated_to: AtomicI64,
-    truncations: AtomicUsize,
+    truncations: Arc<AtomicUsize>,
     pub(super) last_aborted: LastAborted,
     /// The number of [`FutureLog`]s. While there is one, no compaction begins.
     futures: AtomicUsize,
@@ -251,7 +251,7 @@ impl PartitionLog {
             end_offset: AtomicI64::new(row.log_end_offset),
             truncating: AtomicBool::new(false),
             truncated_to: AtomicI64::new(i64::MAX),
-            truncations: AtomicUsize::new(0),
+            truncations: Arc::default(),
             last_aborted: LastAborted::default(),
             futures: AtomicUsize::new(0),
             content: Arc::default(),

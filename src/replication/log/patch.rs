@@ -501,7 +501,7 @@ impl Patch {
         state.extend(self.lost_batches_row(log)?);
         let runs = self.new_runs();
         let replacement = Replacement { local_id: self.place.local_id, replaced: self.runs, runs, state };
-        let is_replaced = self.place.store.replace(replacement).await?;
+        let is_replaced = self.place.store.replace_if(replacement, log.while_untruncated(self.truncations)).await?;
         if is_dirty_again || self.has_dropped {
             log.note_rewritten();
         }

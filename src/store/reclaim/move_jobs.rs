@@ -9,13 +9,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-use crate::{Replacement, StoreError};
+use crate::{Condition, Replacement, StoreError};
 
 /// Work for the mover.
 pub(crate) enum Job {
     /// Copy the live runs out of these files.
     Empty(Vec<u64>),
-    Replace(Replacement, oneshot::Sender<Result<bool, StoreError>>),
+    Replace(Replacement, Condition, oneshot::Sender<Result<bool, StoreError>>),
 }
 
 #[derive(Default)]

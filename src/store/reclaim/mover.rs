@@ -29,7 +29,7 @@ use crate::io::{BLOCK_BYTES, Disk, WriteMode};
 use crate::options::StoreOptions;
 use crate::read::Reader;
 use crate::types::crc::crc32c_append;
-use crate::{LocalId, Replacement, StoreError};
+use crate::{Condition, LocalId, Replacement, StoreError};
 
 /// After this many copied bytes the mover syncs them and asks for an update of the index.
 const STEP_BYTES: u64 = 32 * 1024 * 1024;
@@ -183,8 +183,8 @@ impl Mover {
                         self.give_up(&error);
                     }
                 }
-                Job::Replace(replacement, done) => {
-                    let result = self.replace(replacement);
+                Job::Replace(replacement, condition, done) => {
+                    let result = self.replace(replacement, condition);
                     if let Err(error) = &result {
                         self.give_up(error);
                     }
@@ -335,9 +335,14 @@ impl Mover {
     }
 
     /// Replaces runs with new content, if they have not changed since they were read. Returns whether it did.
-    fn replace(&mut self, replacement: Replacement) -> Result<bool, StoreError> {
+    fn replace(&mut self, replacement: Replacement, condition: Condition) -> Result<bool, StoreError> {
         let Replacement { local_id, replaced, runs, state } = replacement;
         let Some(old) = self.rows_to_replace(local_id, &replaced)? else { return Ok(false) };
+        // From here on, the rows' places in the files show any change.
+        if !condition() {
+            return Ok(false);
+        }
+
         let mut so_far_ms = old.last().map_or(i64::MAX, |(_, row)| row.max_timestamp_so_far_ms);
         let mut relocation = Relocation { local_id, old, new: Vec::new(), changes_content: true, state };
         if runs.is_empty() {

@@ -341,7 +341,7 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
         let replaced_bytes: u64 = replacement.replaced.iter().map(|run| run.length_bytes).sum();
         self.wait_for_room(bytes, replaced_bytes).await?;
 
-        if self.place.store.replace(replacement).await? {
+        if self.place.store.replace_if(replacement, self.log.while_untruncated(self.order.truncations)).await? {
             sweep.retries = 0;
             self.report.bytes_written += bytes;
             return self.spend(bytes).await.map(|()| true);

@@ -16,7 +16,7 @@ use crate::log::reopened::Reopened;
 use crate::log::transactions;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::record_batch::{ATTRIBUTES_AT, BatchHeader, Batches};
-use crate::store::{Append, CheckedEnd, Durability, StateRow, StoreError, Write};
+use crate::store::{Append, CheckedEnd, Condition, Durability, StateRow, StoreError, Write};
 use crate::types::LeaderEpoch;
 
 /// The result of a queued write.
@@ -69,6 +69,12 @@ impl PartitionLog {
         // In this order, because the store removes the records before the count grows.
         let has_changed = self.truncating.load(Ordering::Acquire) || self.truncations() != truncations;
         if has_changed { Err(LogError::Truncating(self.id)) } else { Ok(()) }
+    }
+
+    /// Holds while [`Self::truncations`] has this value.
+    pub(in crate::log) fn while_untruncated(&self, truncations: usize) -> Condition {
+        let count = Arc::clone(&self.truncations);
+        Box::new(move || count.load(Ordering::Acquire) == truncations)
     }
 
     /// Compaction must begin anew, as after a truncation.

@@ -125,6 +125,28 @@ fn searches_find_runs_and_retention_takes_whole_segments() {
 }
 
 #[test]
+fn a_truncated_segment_says_how_many_of_its_bytes_are_gone() {
+    let (volume, store) = Volume::adopted();
+    let end_offset = volume.samples[2].batches[100].base_offset;
+    write(&store, Write::Truncate { local_id: ID, end_offset, state: Vec::new() }).unwrap();
+
+    let runs = block_on(store.list_runs(ID, 0, usize::MAX)).unwrap();
+    let whole_bytes: u64 = runs[..runs.len() - 1].iter().map(|run| run.length_bytes).sum();
+    assert_eq!(block_on(store.truncated_bytes(ID, end_offset)), Ok(store.size_bytes(ID) - whole_bytes));
+}
+
+#[test]
+fn a_replacement_that_is_no_longer_wanted_changes_nothing() {
+    let (_volume, store) = Volume::adopted();
+    let before = read(&store, ID, 0);
+    let removal = Replacement { local_id: ID, replaced: vec![before[1].info], runs: Vec::new(), state: Vec::new() };
+
+    assert_eq!(block_on(store.replace_if(removal.clone(), Box::new(|| false))), Ok(false));
+    assert_eq!(read(&store, ID, 0).len(), before.len());
+    assert_eq!(block_on(store.replace_if(removal, Box::new(|| true))), Ok(true));
+}
+
+#[test]
 fn replacement_truncation_and_deletion_leave_kafkas_files_alone() {
     let (volume, store) = Volume::adopted();
     let mut expected = read(&store, ID, 0);
