@@ -15,7 +15,7 @@ use crate::check::Broken;
 use crate::disk::DiskStore;
 use crate::format::loose_file::{self, LooseFile, LooseRun};
 use crate::format::record_file::Seed;
-use crate::format::segment::Overlay;
+use crate::format::segment::{Overlay, live_bytes};
 use crate::types::crc::crc32c_append;
 use crate::types::id::uuid_text;
 use crate::{LocalId, LogStore, NewRun, Replacement, StoreError, StoreStatus, TRUNCATED};
@@ -95,10 +95,13 @@ impl DeadRuns {
         let is_exact =
             |bytes: &Vec<u8>| bytes.len() == run.length_bytes as usize && seed.checksum(run.position, bytes) == run.crc;
 
-        let batches = match self.joined(broken).filter(is_exact) {
+        let mut batches = match self.joined(broken).filter(is_exact) {
             Some(batches) => batches,
             None => self.overlaid(store, broken).await.filter(is_exact)?,
         };
+        // Nothing shows later that the copy was truncated, so the mover would join it with the records that came after.
+        batches.truncate(live_bytes(&batches, last_offset));
+
         let copy = NewRun { base_offset, last_offset, max_timestamp_ms: run.max_timestamp_ms, batches: batches.into() };
         Some(Replacement { local_id, replaced: vec![run.info(base_offset)], runs: vec![copy], state: Vec::new() })
     }

@@ -64,6 +64,18 @@ pub(crate) fn are_intact(mut batches: &[u8], offsets: RangeInclusive<i64>) -> bo
     last_offset == *offsets.end()
 }
 
+/// The length of a run without the batches that a truncation has left behind `last_offset`.
+pub(crate) fn live_bytes(run: &[u8], last_offset: i64) -> usize {
+    let mut position = 0;
+    while let Some(header) = run.get(position..).and_then(Header::parse) {
+        if header.base_offset > last_offset {
+            return position;
+        }
+        position += header.size_bytes as usize;
+    }
+    run.len()
+}
+
 /// A damaged run whose batches get their bytes back from old copies. Only the run's checksum proves the result.
 pub(crate) struct Overlay {
     pub bytes: Vec<u8>,

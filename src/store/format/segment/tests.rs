@@ -168,3 +168,11 @@ fn a_broken_header_costs_only_its_neighbours_also_without_an_index() {
         assert!(intact_bytes + 2 * RUN_BYTES >= original.whole.length_bytes, "seed {seed}");
     }
 }
+
+#[test]
+fn the_live_bytes_of_a_run_end_before_its_truncated_batches() {
+    let Sample { files: [run, ..], batches, whole } = Sample::new(&mut Random::new(1), 10, 5, 100, true);
+
+    assert_eq!(live_bytes(&run, batches[2].last_offset) as u64, batches[3].position);
+    assert_eq!(live_bytes(&run, whole.last_offset), run.len());
+}
