@@ -286,6 +286,9 @@ async fn load_chunk(
         _ => LoadError::NotLeader { partition: partition.id().partition, leader_epoch },
     })?;
     let log = partition.log();
+    if log.is_truncating() {
+        return Err(LoadError::NotLeader { partition: partition.id().partition, leader_epoch });
+    }
     let from_offset = from_offset.max(log.start_offset());
     let end_offset = partition.high_watermark();
     if from_offset >= end_offset {

@@ -441,8 +441,7 @@ async fn download(
     // Below this offset, the archive may lack the tombstones of keys that this log still has.
     let compacted_end = chain.whole.map_or(0, |whole| whole.clean_end);
     if is_prefix && log.end_offset() >= compacted_end {
-        // Removes epochs without records.
-        log.truncate(log.end_offset()).await?;
+        partition.drop_empty_epochs(leader_epoch).await?;
     } else {
         // The download must not fail after the log has dropped its own copy.
         for segment in segments.iter().filter(|segment| segment.base_offset <= last_offset) {

@@ -288,7 +288,7 @@ impl Tail {
         let (log, archive) = (partition.log(), partition.archive().unwrap_or_default());
         let mut bytes = 0;
         // A replica with a gap would upload it. One that has just begun to lead does not know yet what is stable.
-        let is_complete = partition.is_mended() && partition.unarchived_gap().is_empty();
+        let is_complete = partition.is_mended() && partition.unarchived_gap().is_empty() && !log.is_truncating();
         if due != Due::Measure && is_complete && partition.high_watermark() >= archive.end_offset() {
             let (stable_offset, segment_bytes) = (partition.last_stable_offset(), segment_bytes(&partition.config()));
             let stable = tail_offsets(partition, &archive).start..stable_offset;

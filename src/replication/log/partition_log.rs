@@ -286,10 +286,14 @@ impl PartitionLog {
         self.end_offset.load(Ordering::Acquire)
     }
 
-    /// Whether records are queued that will still be written. [`Self::end_offset`] does not show them yet.
-    pub fn has_queued_records(&self) -> bool {
-        let next_offset = self.state.lock().next_offset;
-        next_offset > self.end_offset()
+    /// As [`Self::end_offset`], without the records that a queued truncation removes. The epochs have forgotten those.
+    pub fn lasting_end_offset(&self) -> i64 {
+        self.next_offset().min(self.end_offset())
+    }
+
+    /// Whether records or a truncation are queued that will still be written. [`Self::end_offset`] does not show them yet.
+    pub fn has_queued_changes(&self) -> bool {
+        (self.is_truncating() || self.next_offset() > self.end_offset())
             && !matches!(self.place.load().store.health(), crate::store::Health::ReadOnly { .. })
     }
 

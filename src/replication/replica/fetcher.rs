@@ -457,7 +457,9 @@ impl Session {
             if records.take_if(is_outdated).is_some() {
                 data.error_code = ResponseError::OffsetOutOfRange.code();
             }
-            if replicator.replicas.copy_gate().holds_back(id, || first_epoch(records.as_ref(), &data)) {
+            // The log would take the hole before these records for the work of compaction.
+            let has_shrunk = records.is_some() && followed.partition.log().next_offset() < followed.asked_from;
+            if has_shrunk || replicator.replicas.copy_gate().holds_back(id, || first_epoch(records.as_ref(), &data)) {
                 records = None;
                 data.error_code = ResponseError::ReplicaNotAvailable.code();
             }

@@ -67,7 +67,7 @@ fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<(ReplicaEnd, Ta
 
         let is_synced = partition.as_ref().is_some_and(|partition| partition.config().flush_messages == 1);
         let gap = partition.as_ref().and_then(|partition| partition.gap());
-        let committed = partition.as_ref().map_or(0, |partition| partition.high_watermark());
+        let committed = partition.as_ref().map_or(0, |partition| partition.lasting_high_watermark());
         let read = partition.map(|partition| last(&partition).and_then(|last| Ok((last, tail(&partition, image)?))));
         let (last, tail) = match read.transpose() {
             Ok(read) => read.unwrap_or_default(),
@@ -82,9 +82,9 @@ fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<(ReplicaEnd, Ta
 }
 
 /// The epoch of the last record, and the offset after it.
-fn last(partition: &super::Partition) -> Result<Option<(LeaderEpoch, i64)>, LogError> {
+pub(super) fn last(partition: &super::Partition) -> Result<Option<(LeaderEpoch, i64)>, LogError> {
     let log = partition.log();
-    let end_offset = log.end_offset();
+    let end_offset = log.lasting_end_offset();
     if end_offset == 0 {
         return Ok(None);
     }
@@ -101,7 +101,7 @@ fn tail(partition: &super::Partition, image: &MetadataImage) -> Result<Tail, Log
     let last_epoch = last(partition)?.map_or(-1, |(epoch, _)| epoch);
     let matched_epoch = partition.read_matched_epoch();
     let is_left_behind = was_left_behind(image, &partition.id(), last_epoch, matched_epoch);
-    let committed = if is_left_behind { 0 } else { partition.high_watermark() };
+    let committed = if is_left_behind { 0 } else { partition.lasting_high_watermark() };
 
     let mut tail = Tail {
         begins_committed: committed > log.start_offset(),
@@ -111,11 +111,12 @@ fn tail(partition: &super::Partition, image: &MetadataImage) -> Result<Tail, Log
     };
 
     let mut offset = (committed - 1).max(log.start_offset());
-    while offset < log.end_offset()
+    let log_end_offset = log.lasting_end_offset();
+    while offset < log_end_offset
         && let Some(epoch) = log.epoch_at(offset)?
         && let Some((_, end_offset)) = log.end_offset_for_epoch(epoch)?
     {
-        tail.epochs.push((epoch, end_offset));
+        tail.epochs.push((epoch, end_offset.min(log_end_offset)));
         offset = end_offset.max(offset + 1);
     }
     Ok(tail)

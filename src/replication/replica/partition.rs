@@ -488,7 +488,9 @@ impl Partition {
             let _ = self.log.begin_flush(Box::new(|_| {}));
         }
         let is_left_alone = leads && next.in_sync == 1 && !(led && before.in_sync == 1);
-        if is_left_alone && before.replicas.max(next.replicas) > 1 && self.sync_sole_replica {
+        // The sync also keeps the high watermark from records that an earlier leader's truncation still removes.
+        let must_sync = || self.sync_sole_replica || self.log.is_truncating();
+        if is_left_alone && before.replicas.max(next.replicas) > 1 && must_sync() {
             self.sync_written();
         }
         let is_new_epoch = before.leader_epoch < next.leader_epoch || has_waited;

@@ -239,7 +239,7 @@ fn may_come_back(source: &Partition, error: &LogError) -> bool {
         _ => error.failed_run().map(|run| (run.base_offset, run.last_offset)),
     };
     let is_awaited = damaged.is_some_and(|(first, last)| source.has_other_copy(first) && !source.is_lost(last));
-    matches!(error, LogError::Bucket(_)) || source.read_failed(error) || is_awaited
+    matches!(error, LogError::Bucket(_) | LogError::Truncating(_)) || source.read_failed(error) || is_awaited
 }
 
 /// Fails if this broker no longer leads. The next leader then writes the letters.

@@ -172,10 +172,10 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
         self.filter_runs(&filter, &aborted).await?;
         self.check_not_truncated()?;
         self.store_clean_end(Some(mapped_end)).await?;
-        if let Err(stopped) = self.check_not_truncated() {
-            // The truncation may have come first.
+        if self.log.is_truncating() || self.check_not_truncated().is_err() {
+            // The truncation may have looked at the clean end first.
             self.store_clean_end(None).await?;
-            return Err(stopped);
+            return Err(CompactionError::Stopped);
         }
         self.report.clean_end = mapped_end;
         Ok(self.report)

@@ -64,6 +64,13 @@ impl PartitionLog {
         self.truncations.load(Ordering::Acquire)
     }
 
+    /// Whether a truncation is queued. Until it is written, the end offset and the high watermark count its records.
+    pub fn is_truncating(&self) -> bool {
+        // One that has begun holds the lock, and has not set the flag yet.
+        let _state = self.state.lock();
+        self.truncating.load(Ordering::Acquire)
+    }
+
     /// Fails if a read may have missed records since [`Self::truncations`] had this value.
     pub fn check_untruncated(&self, truncations: usize) -> Result<(), LogError> {
         // In this order, because the store removes the records before the count grows.

@@ -81,8 +81,7 @@ impl PartitionLog {
         // A truncation can open those again whose marker is not committed.
         let ended = self.listener.unstable().ended_from(0).into_iter().map(|ended| ended.first_offset);
         let first_open = loaded.producers.open_transactions().chain(ended).min().unwrap_or(i64::MAX);
-        let is_tiered = self.is_tiered();
-        if is_tiered && (self.truncating.load(Ordering::Acquire) || offset > state.next_offset) {
+        if self.truncating.load(Ordering::Acquire) || offset > state.next_offset {
             return Err(LogError::Truncating(self.id));
         }
 
@@ -95,7 +94,7 @@ impl PartitionLog {
         rows.extend(evicted_row);
 
         // DeleteRecords promises that the records stay deleted (KIP-107). A tiered log has that in the metadata.
-        let must_last = matches!(reason, Reason::DeleteRecords | Reason::LogStart) && !is_tiered;
+        let must_last = matches!(reason, Reason::DeleteRecords | Reason::LogStart) && !self.is_tiered();
         let durability = if must_last { Durability::Synced } else { Durability::Written };
         let write = Write::SetLogStart { local_id: self.place.load().local_id, log_start_offset: offset, state: rows };
         let log = Arc::clone(self);

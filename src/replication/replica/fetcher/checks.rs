@@ -169,7 +169,7 @@ impl Followed {
         let comparison =
             Comparison { partition, connection, leader_epoch: self.leader_epoch, broker_epoch, only_leaders_answer };
         let is_stalled = replicator.replicas.pending_changes.stalled.has(partition.log());
-        let finding = if partition.log().has_queued_records() || is_stalled {
+        let finding = if partition.log().has_queued_changes() || is_stalled {
             Finding::AskAgain
         } else {
             comparison.run().await?

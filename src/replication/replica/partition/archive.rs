@@ -189,8 +189,8 @@ impl Partition {
             let mut aborted = Vec::new();
             if wants_aborted {
                 aborted = self.log.aborted_in_read(range.from_offset, records.end_offset)?;
-                self.log.check_untruncated(truncations)?;
             }
+            self.log.check_untruncated(truncations)?;
             Ok(Archived { aborted, records })
         });
         // They may have been evicted meanwhile.

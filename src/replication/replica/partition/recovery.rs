@@ -39,7 +39,7 @@ impl Partition {
             && (before.leader, before.leader_epoch) != (state.leader, state.leader_epoch);
         let may_differ = |chain| self.may_diverge_from(chain) || self.has_missed_history_of(chain) != Ok(false);
         let may_lack = || {
-            self.log.end_offset().min(self.log.next_offset()) < known.archive.end_offset()
+            self.log.lasting_end_offset() < known.archive.end_offset()
                 || known.archive.chain.as_ref().is_some_and(may_differ)
                 || self.lost_markers(&known.archive).is_ok_and(|markers| !markers.is_empty())
         };
@@ -141,6 +141,15 @@ impl Partition {
         queued.await?;
         self.commit_archived(offset);
         Ok(())
+    }
+
+    /// Removes the epochs without records. Fails as [`Self::start_over`] does.
+    pub(crate) async fn drop_empty_epochs(&self, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
+        let queued = {
+            let _unchanged = self.check_follower(leader_epoch)?;
+            self.log.truncate(self.log.end_offset())
+        };
+        Ok(queued.await?)
     }
 
     /// The log is downloaded. Fails as [`Self::start_over`] does.

@@ -24,7 +24,7 @@ use crate::store::{BoxFuture, Health, StoreError};
 use crate::types::topic_name::is_internal;
 use crate::types::{BrokerId, LeaderEpoch};
 
-const QUEUED_RECORDS_CHECK: Duration = Duration::from_millis(20);
+const QUEUED_CHANGES_CHECK: Duration = Duration::from_millis(20);
 
 /// How a follower's log ends, as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,10 +217,10 @@ impl Partition {
             // The leader of an idle partition would take it back into the ISR.
             return stalls::CHECK_INTERVAL;
         }
-        if self.log.has_queued_records() {
-            // They may be from an earlier leader. This one would not see that the logs diverge, and its records at
-            // these offsets would be skipped.
-            return QUEUED_RECORDS_CHECK;
+        if self.log.has_queued_changes() {
+            // They may be from an earlier leader. This one would not see that queued records diverge, and its records at
+            // these offsets would be skipped. Or it would count records that are about to be truncated.
+            return QUEUED_CHANGES_CHECK;
         }
 
         let offsets = || (self.log.end_offset(), self.leader_offset.load(Ordering::Relaxed));

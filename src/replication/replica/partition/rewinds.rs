@@ -51,6 +51,11 @@ impl Partition {
         Ok(Some(end.map_or_else(|| self.log.end_offset(), |(_, offset)| offset)))
     }
 
+    /// The high watermark, without the records that a queued truncation removes.
+    pub fn lasting_high_watermark(&self) -> i64 {
+        self.high_watermark().min(self.log.lasting_end_offset())
+    }
+
     /// Up to where this log has the records that a consumer has read in this epoch. After a second unclean election, this
     /// can be the log from before the first one. Only the metadata know where the one in between had left it.
     pub fn epoch_end_for_consumer(
@@ -59,6 +64,8 @@ impl Partition {
         requested: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, i64)>, LogError> {
         let Some((epoch, end_offset)) = self.log.end_offset_for_epoch(requested)? else { return Ok(None) };
+        // The next epoch begins behind queued records, but a kill can still take those.
+        let end_offset = end_offset.min(self.log.lasting_end_offset());
         let missed = image.lowest_resumption(&self.id(), epoch.saturating_add(1)..=requested);
         // Below the start, `auto.offset.reset` could send the consumer to the end.
         Ok(Some((epoch, missed.map_or(end_offset, |offset| offset.max(self.start_offset()).min(end_offset)))))

@@ -94,7 +94,7 @@ pub async fn find(
     let beginning = async {
         match delivery.begin {
             ShareBegin::Earliest => Ok(partition.start_offset()),
-            ShareBegin::Latest => Ok(partition.high_watermark()),
+            ShareBegin::Latest => Ok(partition.lasting_high_watermark()),
             ShareBegin::Ago(age_ms) => {
                 let search = Box::pin(offset_at_age(Arc::clone(broker), Arc::clone(&partition), age_ms));
                 if partition.is_tiered() {
@@ -113,7 +113,7 @@ pub async fn find(
 
 async fn offset_at_age(broker: Arc<Broker>, partition: Arc<Partition>, age_ms: i64) -> Result<i64, ResponseError> {
     let memory = SearchMemory { runs: &broker.search_memory, opened: &broker.open_memory };
-    let (since_ms, end) = (broker.clock.wall_ms().saturating_sub(age_ms), partition.high_watermark());
+    let (since_ms, end) = (broker.clock.wall_ms().saturating_sub(age_ms), partition.lasting_high_watermark());
     let found = partition.offset_for_timestamp(since_ms, end, &memory).await;
     let found = found.map_err(|error| partition.error_for_reader(error).error())?;
     Ok(found.map_or(end, |found| found.offset))
