@@ -740,6 +740,10 @@ impl Partition {
             LogError::Store(StoreError::LowSpace { .. }) => self.pending_changes.leave.add(self.id()),
             // A write has failed, and it may not be the only one.
             LogError::Store(StoreError::ReadOnly { .. }) => self.pending_changes.lost.add(self.id()),
+            // A failed move has closed the log.
+            LogError::Store(StoreError::UnknownPartition(_)) if !self.is_gone() => {
+                self.pending_changes.lost.add(self.id())
+            }
             _ => {}
         }
     }

@@ -361,7 +361,13 @@ impl PartitionLog {
         let held = std::mem::take(held);
         *course = Course::Open;
         let place = self.place.load();
-        held.into_iter().filter_map(|held| resubmit(&place, held)).collect()
+        let mut held = held.into_iter();
+        let Some((done, error)) = held.find_map(|held| resubmit(&place, held)) else { return Vec::new() };
+
+        // The offsets and producers in memory count on the refused write. Later records would leave a hole.
+        tracing::error!(partition = %self.id, %error, "a write that waited for a move was refused; this replica takes no more until the broker restarts");
+        *course = Course::Ended;
+        [done].into_iter().chain(held.map(|held| held.done)).map(|done| (done, error.clone())).collect()
     }
 }
 
