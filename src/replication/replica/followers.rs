@@ -107,6 +107,8 @@ pub struct Followers {
     asked: Option<Vec<(BrokerId, i64)>>,
     /// The high watermark does not move while fewer replicas are in sync (KIP-966).
     min_in_sync: usize,
+    /// Whether a reassignment takes the leader's replica away.
+    is_leader_leaving: bool,
     /// `replica.lag.time.max.ms`
     lag_time_max: Duration,
     /// Where the current leader epoch began. A follower must have come so far before it can be in sync.
@@ -131,6 +133,7 @@ impl Followers {
             partition_epoch: state.partition_epoch,
             asked: None,
             min_in_sync: 1,
+            is_leader_leaving: state.removing().contains(&own_id),
             lag_time_max,
             epoch_start_offset,
             end_offset: epoch_start_offset,
@@ -163,6 +166,7 @@ impl Followers {
         gone.iter().for_each(|id| self.lost(*id));
         self.set_owes_progress(&gone, true);
         self.isr = state.isr.clone();
+        self.is_leader_leaving = state.removing().contains(&own_id);
         self.note_counted_on(state);
         self.set_min_in_sync(self.min_in_sync);
         self.invariants(own_id);
@@ -392,7 +396,11 @@ impl Followers {
     }
 
     fn is_newcomer(&self, follower: &Follower, high_watermark: i64) -> bool {
+        // While the high watermark stands still, `acks=1` writes pile up behind it. They would go with the leader.
+        let needs_whole_log = self.is_leader_leaving && self.are_too_few();
+
         !self.isr.contains(&follower.id)
+            && (!needs_whole_log || self.is_recent(follower))
             && !follower.owes_progress
             && follower.end_offset >= high_watermark
             && follower.end_offset >= self.epoch_start_offset
@@ -448,6 +456,7 @@ impl Followers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::metadata::record::RarePartitionState;
 
     const ME: BrokerId = 1;
     const LAG: Duration = Duration::from_secs(30);
@@ -481,6 +490,18 @@ mod tests {
         followers.set_min_in_sync(3);
         assert_eq!(followers.high_watermark(10), None);
         assert_eq!(followers.awaited(10), Some(Awaited::Replicas { in_sync: 2, needed: 3 }));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_is_moved_away_does_not_hand_over_at_a_high_watermark_that_stands_still() {
+        let rare = RarePartitionState { removing_replicas: [ME].into_iter().collect(), ..Default::default() };
+        let mut followers = Followers::new(ME, &PartitionState { rare: Some(Box::new(rare)), ..state(&[1]) }, LAG, 0);
+        followers.set_min_in_sync(2);
+
+        followers.fetched(&fetch(2, 5), 100, false);
+        assert!(!followers.has_newcomer(5));
+        followers.fetched(&fetch(2, 100), 100, false);
+        assert!(followers.has_newcomer(5));
     }
 
     #[tokio::test(start_paused = true)]

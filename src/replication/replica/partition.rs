@@ -285,6 +285,10 @@ pub struct Partition {
     lease: Arc<Lease>,
     /// Whether this broker will have the only replica. Then it syncs what it copies, because the others delete it.
     will_be_alone: AtomicBool,
+    /// The same for a new replica if no old one stays in sync. Then only new ones have records that were long on disk.
+    replaces_all: AtomicBool,
+    /// Whether a reassignment takes this replica away.
+    is_leaving: AtomicBool,
     /// Whether the quorum may make this replica leader, because it should have all records.
     is_counted_on: AtomicBool,
     /// Committed records of the leader epochs below this one may be lost.
@@ -388,6 +392,8 @@ impl Partition {
             arrival: Arrival::default(),
             lease,
             will_be_alone: AtomicBool::new(false),
+            replaces_all: AtomicBool::new(false),
+            is_leaving: AtomicBool::new(false),
             is_counted_on: AtomicBool::new(true),
             rewound_in: AtomicI32::new(0),
             last_lost_tail: AtomicI32::new(0),
@@ -474,6 +480,10 @@ impl Partition {
         let is_removed = |id: &BrokerId| state.rare.as_ref().is_some_and(|rare| rare.removing_replicas.contains(id));
         let will_be_alone = state.replicas.iter().all(|id| *id == self.broker_id || is_removed(id));
         self.will_be_alone.store(will_be_alone, Ordering::Release);
+        let stays_old = |id: &BrokerId| !is_removed(id) && !state.adding().contains(id);
+        let replaces_all = state.adding().contains(&self.broker_id) && !state.isr.iter().any(stays_old);
+        self.replaces_all.store(replaces_all, Ordering::Release);
+        self.is_leaving.store(is_removed(&self.broker_id), Ordering::Release);
         self.note_removals(state);
         if state.is_shrinking() || self.has_unverified_log() {
             self.pending_changes.handover.add(self.id());

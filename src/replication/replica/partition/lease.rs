@@ -3,6 +3,7 @@
 //! Fetches do not tell which: after a pause of the process, old ones wait in its sockets. Only a follower that copies a
 //! new record does. So `acks=1` waits for the in-sync replicas, as `acks=all` does.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -32,7 +33,11 @@ impl Partition {
         if !is_kept {
             return Err(self.not_leader());
         }
-        Ok(if self.may_have_successor() { self.progress.committed.wait_for(end_offset) } else { OffsetWait::Passed })
+
+        // A reassignment can depose this leader at any moment, and then its log is deleted.
+        let commits = || leadership.in_sync >= self.min_in_sync().min(leadership.replicas);
+        let must_wait = self.may_have_successor() || (self.is_leaving.load(Ordering::Acquire) && commits());
+        Ok(if must_wait { self.progress.committed.wait_for(end_offset) } else { OffsetWait::Passed })
     }
 
     /// The other end of the wait from [`Self::confirm_written`]. With too few in-sync replicas, nothing is committed.

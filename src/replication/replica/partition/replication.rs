@@ -295,8 +295,8 @@ impl Partition {
     ) -> Result<OffsetWait, ReplicaError> {
         let unchanged = self.check_follower(leader_epoch)?;
         let row = rows::row(rows::HIGH_WATERMARK, Some(self.high_watermark()));
-        let will_be_alone = self.will_be_alone.load(Ordering::Acquire) && self.sync_sole_replica;
-        let flush_messages = if will_be_alone { 1 } else { self.config.load().flush_messages };
+        let takes_over = self.will_be_alone.load(Ordering::Acquire) || self.replaces_all.load(Ordering::Acquire);
+        let flush_messages = if takes_over && self.sync_sole_replica { 1 } else { self.config.load().flush_messages };
         let replicas = unchanged.replicas;
         self.tail_source.store(unchanged.leader, Ordering::Relaxed);
         let mut appended = self.log.append_replicated(records, row.clone(), flush_messages);

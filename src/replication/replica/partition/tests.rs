@@ -1,14 +1,19 @@
 use super::*;
+use crate::bucket::cache::Cold;
+use crate::cluster::MetadataImage;
 use crate::cluster::metadata::record::RarePartitionState;
 use crate::config::Settings;
 use crate::config::broker::BrokerConfig;
 use crate::log::fixtures::{build, plain, settle};
+use crate::log::read::ReadRange;
+use crate::log::removal::Reason;
 use crate::metrics::Registry;
 use crate::protocol::record_batch::{BatchView, Batches, TimestampType, stamp};
 use crate::replica::followers::FollowerFetch;
 use crate::replica::truncated;
 use crate::sim::memory_store::{Fault, MemoryStore};
 use crate::store::{LocalId, Write};
+use futures_util::FutureExt;
 use std::sync::atomic::AtomicI32;
 
 pub(super) const ME: BrokerId = 1;
@@ -50,6 +55,14 @@ pub(super) fn fixture() -> (Arc<MemoryStore>, Partition) {
     let store = Arc::new(MemoryStore::new());
     let id = TopicIdPartition { topic_id: uuid::Uuid::from_u128(7), partition: 0 };
     store.submit(Write::Create { local_id: LocalId(1), id }, Durability::Written, Box::new(|_| {})).unwrap();
+    let partition = open(&store);
+    (store, partition)
+}
+
+fn fixture_with_power_failures() -> (Arc<MemoryStore>, Partition) {
+    let store = Arc::new(MemoryStore::with_power_failures());
+    let id = TopicIdPartition { topic_id: uuid::Uuid::from_u128(7), partition: 0 };
+    store.submit(Write::Create { local_id: LocalId(1), id }, Durability::Synced, Box::new(|_| {})).unwrap();
     let partition = open(&store);
     (store, partition)
 }
@@ -163,10 +176,7 @@ async fn the_leader_cannot_change_in_the_middle_of_an_append() {
 
 #[tokio::test]
 async fn what_only_this_broker_will_have_is_synced_while_it_is_copied() {
-    let store = Arc::new(MemoryStore::with_power_failures());
-    let id = TopicIdPartition { topic_id: uuid::Uuid::from_u128(7), partition: 0 };
-    store.submit(Write::Create { local_id: LocalId(1), id }, Durability::Synced, Box::new(|_| {})).unwrap();
-    let partition = open(&store);
+    let (store, partition) = fixture_with_power_failures();
     let end_after_power_failure = || store.after_power_failure().partitions().unwrap()[0].log_end_offset;
     let mut state = led_by(2, 0, 2, 2);
     partition.set_leadership(&state);
@@ -233,5 +243,127 @@ async fn a_leader_that_is_left_alone_syncs_first_whatever_else_changes() {
         store.release();
         wait.done().await.unwrap();
         assert_eq!(before_sync, 0, "{changes:?}");
+    }
+}
+
+/// A follower with one record of epoch 0 and one of epoch 1. Its disk holds back the truncation of the second.
+fn with_queued_truncation() -> (Arc<MemoryStore>, Partition, impl Future<Output = Result<(), LogError>>) {
+    let (store, partition) = fixture();
+    for leader_epoch in [0, 1] {
+        partition.set_leadership(&led_by(ME, leader_epoch, 3, 3));
+        let _wait = append(&partition).unwrap();
+        settle(&*store);
+    }
+    partition.set_leadership(&led_by(2, 2, 3, 3));
+
+    store.hold();
+    let truncated = partition.log().truncate(1);
+    (store, partition, truncated)
+}
+
+/// The next leader may still have the records. It would count them, and send those after them.
+#[tokio::test]
+async fn a_follower_does_not_fetch_while_a_truncation_is_queued() {
+    let (store, partition, truncated) = with_queued_truncation();
+    partition.set_leadership(&led_by(3, 3, 3, 3));
+    let pause = partition.fetches_after();
+    store.release();
+    truncated.await.unwrap();
+
+    assert!(!pause.is_zero(), "it would fetch from offset 2");
+    assert!(partition.fetches_after().is_zero());
+}
+
+#[tokio::test]
+async fn an_election_does_not_count_records_whose_truncation_is_queued() {
+    let (store, partition, _truncated) = with_queued_truncation();
+    let last = crate::replica::orphans::last(&partition);
+    store.release();
+
+    assert_eq!(last, Ok(Some((0, 1))));
+}
+
+#[tokio::test]
+async fn a_new_leader_does_not_commit_records_whose_truncation_is_queued() {
+    let (store, mut partition, truncated) = with_queued_truncation();
+    partition.sync_sole_replica = false;
+    partition.set_leadership(&led_by(ME, 3, 3, 1));
+    let high_watermark = partition.high_watermark();
+    store.release();
+    truncated.await.unwrap();
+
+    assert_eq!(high_watermark, 0);
+    append(&partition).unwrap().done().await.unwrap();
+    assert_eq!(partition.high_watermark(), 2);
+}
+
+#[tokio::test]
+async fn no_reader_gets_records_whose_truncation_is_queued() {
+    let (store, partition, _truncated) = with_queued_truncation();
+    let range = ReadRange { from_offset: 1, end_offset: 2, max_bytes: 1000, at_least_one: true, most_bytes: 1000 };
+    let read = partition.read_anywhere(&range, false).await;
+    store.release();
+
+    assert!(matches!(read, Cold::Ready(Err(LogError::Truncating(_)))));
+}
+
+#[tokio::test]
+async fn groups_go_back_to_what_is_written_and_not_to_what_is_queued() {
+    let (store, partition) = fixture();
+    partition.set_leadership(&led_by(ME, 0, 3, 3));
+    let _written = append(&partition).unwrap();
+    settle(&*store);
+
+    store.hold();
+    let _queued = append(&partition).unwrap();
+    partition.set_leadership(&led_by(ME, 2, 3, 3));
+    let end = partition.epoch_end_for_consumer(&MetadataImage::default(), 1);
+    store.release();
+
+    assert_eq!(end, Ok(Some((0, 1))));
+}
+
+#[tokio::test]
+async fn the_log_start_does_not_pass_a_queued_truncation() {
+    let (store, partition, truncated) = with_queued_truncation();
+    let moved = partition.log().advance_start_offset(2, Reason::Retention).now_or_never();
+    store.release();
+    truncated.await.unwrap();
+
+    assert_eq!(moved, Some(Err(LogError::Truncating(partition.id()))));
+}
+
+/// A partition whose replicas 1, 2 and 3 are in a reassignment.
+fn reassigning(leader: BrokerId, isr: &[BrokerId], adding: &[BrokerId], removing: &[BrokerId]) -> PartitionState {
+    let (adding_replicas, removing_replicas) = (adding.iter().copied().collect(), removing.iter().copied().collect());
+    let rare = RarePartitionState { adding_replicas, removing_replicas, ..RarePartitionState::default() };
+    PartitionState { isr: isr.iter().copied().collect(), rare: Some(Box::new(rare)), ..led_by(leader, 0, 3, 3) }
+}
+
+#[tokio::test]
+async fn a_leader_that_is_moved_away_acknowledges_only_what_its_followers_have() {
+    for (removed, waits) in [(ME, true), (2, false)] {
+        let (_store, partition) = fixture();
+        partition.set_leadership(&reassigning(ME, &[ME, 2], &[3], &[removed]));
+        let records = build(&plain(&[1]));
+        let info = BatchInfo::new(0, &BatchView::parse(&records).unwrap().header, None);
+        let (appended, wait) =
+            partition.append(records, &[info], AppendOrigin::Client, Acks::Leader, -1, None).unwrap();
+        wait.done().await.unwrap();
+
+        assert_eq!(partition.confirm_written(&appended).unwrap().done().now_or_never().is_none(), waits);
+    }
+}
+
+#[tokio::test]
+async fn a_new_replica_syncs_its_copy_if_no_old_one_stays() {
+    for (adding, removing, end_offset) in [(&[ME, 3][..], &[2][..], 1), (&[ME], &[2], 0)] {
+        let (store, partition) = fixture_with_power_failures();
+        partition.set_leadership(&reassigning(2, &[2, 3], adding, removing));
+        let mut records = build(&plain(&[1]));
+        stamp(&mut records, 0, 0, TimestampType::CreateTime, 1).unwrap();
+        partition.append_replicated(&records.freeze(), 0).unwrap().done().await.unwrap();
+
+        assert_eq!(store.after_power_failure().partitions().unwrap()[0].log_end_offset, end_offset, "{adding:?}");
     }
 }
