@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
+use super::rewinds::complete;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::change::MIN_IN_SYNC;
 use crate::cluster::metadata::delta::Delta;
@@ -49,7 +50,7 @@ pub(super) fn follow(image: &MetadataImage, records: &[Record]) -> Vec<Record> {
 }
 
 /// What must be committed together with these reassignments. One that replaces another may no longer list a partial
-/// copy as being added.
+/// copy as being added. One that drops a replica may drop one of the few that had the newest records.
 pub(super) fn follow_reassignments(image: &MetadataImage, records: &[Record]) -> Vec<Record> {
     let old_replicas = |state: &PartitionState| state.replicas.len().saturating_sub(state.adding().len());
 
@@ -57,12 +58,16 @@ pub(super) fn follow_reassignments(image: &MetadataImage, records: &[Record]) ->
     for record in records {
         let Record::PartitionChanged { topic_id, partition, state: after } = record else { continue };
         let Some(topic) = image.topic_by_id(topic_id) else { continue };
-        let Some(before) = topic.partition(*partition).map(old_replicas) else { continue };
+        let Some(before) = topic.partition(*partition) else { continue };
+        let mut copies = old_replicas(before);
+        if before.replicas.iter().any(|id| !after.replicas.contains(id)) {
+            copies = copies.min(complete(after).count().max(1));
+        }
 
         let counted = lowest.get(topic_id).copied().or(earlier(image, *topic_id)).or(image.stored_min_in_sync(topic));
         let needed = counted.unwrap_or(0).min(old_replicas(after));
-        if before < needed && after.isr.len() < needed {
-            lowest.insert(*topic_id, before);
+        if copies < needed && after.isr.len() < needed {
+            lowest.insert(*topic_id, copies);
         }
     }
     lowest.into_iter().map(|(topic_id, count)| set(&topic_id.to_string(), Some(count))).collect()

@@ -56,5 +56,7 @@ pub fn complete(
     };
 
     let changed = moves::finish(image, id, moves::without(state, state.removing()), Election::Online);
-    Decision { records: changed.into_iter().collect(), reply: Ok(()) }
+    let mut records = Vec::from_iter(changed);
+    records.extend(super::raised_minimums::follow_reassignments(image, &records));
+    Decision { records, reply: Ok(()) }
 }

@@ -290,6 +290,22 @@ fn a_second_reassignment_does_not_make_a_partial_copy_count() {
 }
 
 #[test]
+fn a_replica_that_is_dropped_no_longer_counts_as_a_copy() {
+    let change = |state| vec![Record::PartitionChanged { topic_id: FIRST.topic_id, partition: 0, state }];
+    let image = after(&finalised(&orphan("2")), &change(partition(&[1, 2, 3], &[1, 2])));
+    let mut records = change(partition(&[1, 3], &[1]));
+    records.extend(raised_minimums::follow_reassignments(&image, &records));
+    let orphaned =
+        PartitionState { leader: NO_LEADER, leader_epoch: 5, isr: Replicas::new(), ..partition(&[1, 3], &[1]) };
+    let image = after(&after(&image, &records), &change(orphaned));
+
+    let mut ends = LogEnds::default();
+    tell(&mut ends, &image, 1, None, false);
+    tell(&mut ends, &image, 3, Some((3, 5)), false);
+    assert_eq!(elect_complete(&image, &ends, 9).reply, 0, "only brokers 1 and 2 had the newest records");
+}
+
+#[test]
 fn a_raised_minimum_counts_once_enough_replicas_were_in_sync() {
     let image = finalised(&orphan("1"));
     let changes = [(MIN_IN_SYNC.into(), ConfigChange { op: ConfigOp::Set, value: Some("2".into()) })].into();
