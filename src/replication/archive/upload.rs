@@ -76,7 +76,7 @@ impl Progress {
     ) -> Result<(), BucketError> {
         let deadline = Instant::now() + self.began.elapsed().max(LEAST_PATIENCE);
         while let Err(error) = bucket.upload(&segment, footer.clone(), parts.clone()).await {
-            if !self.has_objects.load(Ordering::Relaxed) || Instant::now() >= deadline {
+            if error.is_loss() || !self.has_objects.load(Ordering::Relaxed) || Instant::now() >= deadline {
                 return Err(error);
             }
             sleep(RETRY_AFTER).await;

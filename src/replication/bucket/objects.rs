@@ -12,6 +12,8 @@ use crate::store::BoxFuture;
 /// itself if no answer comes. None blocks or computes much on the caller's thread.
 pub trait Objects: Send + Sync + 'static {
     /// Stores the parts as one object, durably. After an error, the object may still appear at any time.
+    ///
+    /// After [`BucketError::Damaged`], never use the key again: a request to delete it may still be on its way.
     fn put(&self, key: &str, parts: Vec<Bytes>) -> BoxFuture<Result<(), BucketError>>;
 
     /// An object that ends before the range does is [`BucketError::Damaged`].

@@ -15,7 +15,7 @@ use super::clients::{Client, Variables};
 use super::failure::{Failure, is_temporary, refusal, says_missing};
 use super::location::Address;
 use super::traffic::Request;
-use crate::bucket::objects::Listed;
+use crate::bucket::objects::{BucketError, Listed};
 
 const RANGE_NOT_SATISFIABLE: u16 = 416;
 /// Requests ask for new credentials one after the other, so their failures would add up.
@@ -108,10 +108,8 @@ impl Server {
     async fn discard_damaged(&self, key: &str) -> Failure {
         let is_deleted = self.delete(&[key.to_owned()]).await.is_ok();
         warn!(key, is_deleted, "an upload was damaged on its way, and the server has not noticed it");
-        Failure::Away(format!(
-            "the bucket {} has stored other bytes than were sent: check the server and the proxies before it",
-            self.address.url
-        ))
+        let what = "the server has stored other bytes than were sent: check it, and the proxies before it".to_owned();
+        Failure::Object(BucketError::Damaged { key: key.to_owned(), what })
     }
 
     pub async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure> {

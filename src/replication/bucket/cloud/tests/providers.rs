@@ -56,7 +56,8 @@ async fn the_etag_shows_damage_that_the_server_has_accepted() {
     let cloud = open("s3://name", &server.endpoint, S3_KEYS);
     for attempt in 1..=2 {
         let error = cloud.put(KEY, vec!["abcdef".into()]).await.unwrap_err();
-        assert!(error.to_string().contains("other bytes") && !error.is_loss(), "{error}");
+        assert!(error.to_string().contains("other bytes"), "{error}");
+        assert!(error.is_loss(), "callers would repeat the request, and a late DELETE would hit the good object");
         assert_eq!(server.count("DELETE /"), attempt);
     }
 }
