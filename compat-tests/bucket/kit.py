@@ -130,8 +130,8 @@ class Site(Cluster):
         path.write_text(json.dumps(content))
         return str(path)
 
-    def reassign(self, topic: "Topic", replicas: list[int]) -> None:
-        plan = {"version": 1, "partitions": [{"topic": topic.name, "partition": 0, "replicas": replicas}]}
+    def reassign(self, topic: "Topic", replicas: list[int], **more: Any) -> None:
+        plan = {"version": 1, "partitions": [{"topic": topic.name, "partition": 0, "replicas": replicas, **more}]}
         self.tool("reassign-partitions", "--execute", "--reassignment-json-file", self.file_with(plan))
 
     def delete_records(self, topic: "Topic", offset: int) -> None:

@@ -145,11 +145,22 @@ class FolderStore(Store):
     def delete(self, key: str) -> None:
         (self.root / key).unlink()
 
-    @contextlib.contextmanager
-    def away(self) -> Iterator[None]:
-        """A file takes the folder's place in one step. Permissions would not stop root."""
+    def away(self) -> contextlib.AbstractContextManager[None]:
+        """A file takes the folder's place. Permissions would not stop root."""
         other = self.root.with_name("other")
         other.touch()
+        return self.replaced_by(other)
+
+    def unreadable(self) -> contextlib.AbstractContextManager[None]:
+        """A link to itself takes the folder's place. Its ELOOP stands in for a drive's EIO or ESTALE."""
+        loop = self.root.with_name("loop")
+        loop.unlink(missing_ok=True)
+        loop.symlink_to(self.root)
+        return self.replaced_by(loop)
+
+    @contextlib.contextmanager
+    def replaced_by(self, other: pathlib.Path) -> Iterator[None]:
+        """In one step, so that a broker never finds the folder missing."""
 
         def exchange() -> None:
             assert ctypes.CDLL(None).renameat2(AT_FDCWD, bytes(self.root), AT_FDCWD, bytes(other), RENAME_EXCHANGE) == 0

@@ -1,10 +1,13 @@
 """The bucket loses objects, or the metadata forgets them. Every record that has a copy somewhere stays readable."""
 
 import contextlib
+import shutil
+import subprocess
 import time
 
 from kit import COLD, EARLIEST, EARLIEST_LOCAL, LIMIT_S, MIB, Site, Topic, metric, ottla, same, says, value_of, why
-from nodes import eventually
+from nodes import eventually, run, until
+from outcomes import NotRun, TimeLimit, require_root
 from proxy import Fault
 from runner import Schedule
 from stores import FolderStore
@@ -13,6 +16,7 @@ from test_faults import write_until_refused
 from test_replicas import until_in_sync
 
 WARM = {"segment.ms": 1}
+SMALL_DISK = {"ottla.disk.budget.bytes": 64 * MIB}
 
 
 def fill(topic, segments, keys=10):
@@ -29,10 +33,10 @@ def spoil_record(content, number):
     return content.replace(b"record%09d" % number, b"Record%09d" % number)
 
 
-def spoil_disk(node, number):
+def spoil_disk(node, number, directory="data"):
     """Stops the node first."""
     same(node.stop(), 0)
-    for path in (node.folder / "data" / "records").iterdir():
+    for path in (node.folder / directory / "records").iterdir():
         if path.suffix in (".rec", ".moved"):
             path.write_bytes(spoil_record(path.read_bytes(), number))
 
@@ -178,16 +182,105 @@ def test_a_repaired_compacted_log_takes_its_records_from_the_bucket(folder):
         topic.check(range(300))
 
 
-@Schedule(seconds=15)
-def test_a_full_disk_keeps_the_last_copy_while_the_bucket_has_vanished(store):
-    with Site(store, {"ottla.disk.budget.bytes": 64 * MIB}) as site:
+@Schedule(seconds=10)
+def test_a_repaired_log_takes_its_records_from_the_bucket_after_its_directory_was_offline(folder):
+    with Site(folder, log_dirs=2) as site:
+        node = site.node
+        second = node.folder / "more"
+        topic = site.create("letters", WARM)
+        site.reassign(topic, [1], log_dirs=[str(second)])
+        fill(topic, 3)
+        spoil_disk(node, 150, second.name)
+        says(ottla("store", "repair", "--yes", second), "removed 1 damaged")
+
+        offline = second.rename(node.folder / "offline")
+        site.restart(node)
+        same(node.stop(), 0)
+        offline.rename(second)
+        site.restart(node)
+        topic.check(range(300))
+
+
+def check_full_disk_keeps_last_copy(store, fault):
+    with Site(store, SMALL_DISK) as site:
         topic = site.create("letters", WARM)
         fill(topic, 10)
-        with vanished(store):
+        with fault(store):
             end = write_until_refused(topic, 1000, 13_000)
             failed = metric(site.node, "ottla_bucket_errors_total", "list")
             eventually("many rounds pass", lambda: metric(site.node, "ottla_bucket_errors_total", "list") > failed + 30)
             topic.check(range(end))
+
+
+@Schedule(seconds=15)
+def test_a_full_disk_keeps_the_last_copy_while_the_bucket_has_vanished(store):
+    check_full_disk_keeps_last_copy(store, vanished)
+
+
+@Schedule(seconds=15)
+def test_a_full_disk_keeps_the_last_copy_while_the_folder_is_unreadable(folder):
+    check_full_disk_keeps_last_copy(folder, FolderStore.unreadable)
+
+
+@Schedule(seconds=20)
+def test_a_full_disk_keeps_the_last_copy_of_an_unreadable_object(folder):
+    with Site(folder, SMALL_DISK) as site:
+        topic = site.create("letters", WARM)
+        fill(topic, 10)
+        oldest = folder.root / topic.segments(folder)[0]
+        # ELOOP stands in for EIO.
+        oldest.unlink()
+        oldest.symlink_to(oldest)
+
+        end = write_until_refused(topic, 1000, 13_000)
+        # Longer than a bucket may be silent before that counts as an outage.
+        with contextlib.suppress(TimeLimit):
+            until("the records have left the disk", lambda: topic.offset(EARLIEST_LOCAL) > 0, 5)
+        topic.check(range(end))
+
+        eventually("the log names the way out", lambda: "move it out of the folder" in site.node.log)
+        oldest.unlink()
+        topic.until_evicted(100)
+        topic.check(range(end))
+
+
+@contextlib.contextmanager
+def new_disk(point):
+    require_root("mount a file system")
+    point.mkdir()
+    if subprocess.run(["mount", "-t", "tmpfs", "tmpfs", point]).returncode != 0:
+        raise NotRun("it mounts a file system, which this machine refuses")
+    try:
+        yield point
+    finally:
+        run("umount", "--recursive", "--lazy", point)
+
+
+@Schedule(seconds=20)
+def test_an_old_copy_of_the_bucket_below_the_mount_point_takes_no_last_copy(folder):
+    site, _, broker = with_separate_controller(folder)
+    with new_disk(folder.root.with_name("other-disk")) as other_disk, contextlib.ExitStack() as stack:
+        point = other_disk / "bucket"
+        point.mkdir()
+        run("mount", "--bind", folder.root, point)
+        broker.settings["ottla.bucket.url"] = point.as_uri()
+        stack.enter_context(site)
+        eventually("the bucket has a base", lambda: folder.sizes("bases"))
+        old = other_disk / "old"
+        shutil.copytree(folder.root / "bases", old / "bases")
+        site.tool("topics", "--create", "--topic", "letters", "--config", "local.retention.ms=1")
+        topic = Topic(broker.bootstrap, "letters")
+        topic.fill_cold(1)
+
+        run("umount", "--lazy", point)
+        (old / "bases").rename(point / "bases")
+        topic.write(range(100, 200))
+        # The broker gets the time for a wrong eviction.
+        with contextlib.suppress(TimeLimit):
+            until("the records have left the disk", lambda: topic.offset(EARLIEST_LOCAL) == 200, 5)
+        run("mount", "--bind", folder.root, point)
+        topic.until_evicted(200)
+        topic.check(range(200))
 
 
 @Schedule(seconds=12)

@@ -27,6 +27,9 @@ use cache::Cache;
 use footers::Footers;
 use segment::{Block, Earlier, Footer, Link, Page, Segment};
 
+/// Nobody writes this key.
+const NO_OBJECT: &str = "probes/none";
+
 /// Whether this node has found the cluster's newest base with its own URL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sight {
@@ -105,6 +108,11 @@ impl Bucket {
         // The next segment needs it.
         let _ = self.footers.cell(footer.id, segment).set(Arc::new(footer));
         Ok(())
+    }
+
+    /// Whether the bucket can say that an object does not exist.
+    pub async fn answers(&self) -> bool {
+        !matches!(self.objects.get(NO_OBJECT, 0..1).await, Err(BucketError::Unavailable(_)))
     }
 
     /// From memory, if it was used lately.

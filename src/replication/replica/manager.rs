@@ -484,8 +484,8 @@ impl ReplicaManager {
                 partition.skip_archive();
             }
         }
-        // A repair may have cut records out while the replica was set aside. Then no start has seen that.
-        if wanted.state.replicas.len() > 1 && row.log_end_offset > 0 {
+        // A repair may have cut records out while the replica was set aside or offline. Then no start has seen that.
+        if (wanted.state.replicas.len() > 1 || partition.has_other_copy(0)) && row.log_end_offset > 0 {
             partition.find_gap();
         }
         let config = partition.config();

@@ -4,10 +4,12 @@
 //! mounted must neither look like a loss nor fill the disk below it.
 
 use bytes::Bytes;
+use parking_lot::Mutex;
+use rustix::io::Errno;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +41,28 @@ pub(super) struct Folder {
     root: PathBuf,
     was_in_use: AtomicBool,
     has_vanished: AtomicBool,
+    /// Where the folder was last found in use.
+    mount: Mutex<Option<Mount>>,
     calls: Arc<Semaphore>,
+}
+
+#[derive(Clone)]
+struct Mount {
+    /// It may change when the drive is mounted again.
+    device: u64,
+    point: PathBuf,
+}
+
+impl Mount {
+    fn of(folder: &Path, device: u64) -> io::Result<Self> {
+        let mut point = folder.canonicalize()?;
+        while let Some(parent) = point.parent()
+            && fs::metadata(parent)?.dev() == device
+        {
+            point.pop();
+        }
+        Ok(Self { device, point })
+    }
 }
 
 /// Locked while it is written.
@@ -54,6 +77,7 @@ impl Folder {
             root,
             was_in_use: AtomicBool::new(false),
             has_vanished: AtomicBool::new(false),
+            mount: Mutex::default(),
             calls: Arc::new(Semaphore::new(MAX_CALLS)),
         }
     }
@@ -100,12 +124,14 @@ impl Folder {
         let expects_use = expects_use || self.was_in_use.load(Ordering::Acquire);
         let exists = |path: &Path| {
             path.try_exists().map_err(|error| {
-                self.has_vanished.fetch_or(error.kind() == ErrorKind::NotADirectory, Ordering::AcqRel);
+                // A deleted NFS export and a dead disk stay mounted, and only give errors.
+                self.has_vanished.fetch_or(!is_unreachable(&error), Ordering::AcqRel);
                 self.failed("read", &error)
             })
         };
         for name in WITNESSES {
             if exists(&self.root.join(name))? {
+                self.check_mounted()?;
                 self.was_in_use.store(true, Ordering::Release);
                 self.has_vanished.store(false, Ordering::Release);
                 return Ok(());
@@ -120,6 +146,27 @@ impl Folder {
             }
             false => Err(self.away("does not exist: mount its drive, correct ottla.bucket.url, or create the folder")),
         }
+    }
+
+    /// The folder under a mount point may have an old copy of the bucket. What is written there is hidden later.
+    fn check_mounted(&self) -> Result<(), Failure> {
+        let failed = |error| self.failed("read", &error);
+        let device = fs::metadata(&self.root).map_err(failed)?.dev();
+        let known = self.mount.lock().clone();
+        if known.as_ref().is_some_and(|known| known.device == device) {
+            return Ok(());
+        }
+
+        let mount = Mount::of(&self.root, device).map_err(failed)?;
+        if let Some(known) = known.filter(|known| known.point != mount.point && known.point.starts_with(&mount.point)) {
+            self.has_vanished.store(true, Ordering::Release);
+            let point = known.point.display();
+            return Err(
+                self.away(&format!("has lost its drive: mount {point} again, or restart the node to do without"))
+            );
+        }
+        *self.mount.lock() = Some(mount);
+        Ok(())
     }
 
     /// The result counts only if the drive was there before and after.
@@ -197,7 +244,16 @@ impl Folder {
 
     pub fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure> {
         self.check(key.starts_with(SEGMENTS))?;
-        let failed = |error: io::Error| self.failed("read", &error);
+        let failed = |error: io::Error| {
+            match error.kind() {
+            ErrorKind::PermissionDenied | ErrorKind::NotADirectory => self.failed("read", &error),
+            _ if is_unreachable(&error) => self.failed("read", &error),
+            // Network drives give the same errors for a moment as a bad sector does for good. So this is no loss yet.
+            _ => self.away(&format!(
+                "cannot deliver {key}: {error}. If only this file fails, and for good, move it out of the folder: then a replica that has its records uploads them again"
+            )),
+        }
+        };
         let Some(file) = unless_gone(File::open(self.root.join(key))).map_err(failed)? else {
             return self.check(false).and(Err(Failure::missing(key)));
         };
@@ -274,6 +330,12 @@ fn steps(parts: Vec<Bytes>) -> Vec<Vec<Bytes>> {
     }
     steps.push(step);
     steps
+}
+
+/// Whether the server of a network drive does not answer.
+fn is_unreachable(error: &io::Error) -> bool {
+    let errors = [Errno::TIMEDOUT, Errno::HOSTDOWN, Errno::HOSTUNREACH, Errno::NETUNREACH, Errno::CONNREFUSED];
+    Errno::from_io_error(error).is_some_and(|errno| errors.contains(&errno))
 }
 
 fn sync(folder: &Path) -> io::Result<()> {

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
+use tracing::warn;
 
 use super::Partition;
 use crate::bucket::inventory::unless_lost;
@@ -27,8 +28,11 @@ const SEGMENTS_AT_ONCE: usize = 16;
 const DOWNLOADS_AT_ONCE: usize = 4;
 /// A full disk cannot wait longer for the bucket.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// How long it waits after that for any answer at all.
+const ANY_ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// The disk budget evicts in small steps. They share one look at a segment.
 const SEEN_FOR: Duration = Duration::from_millis(200);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const MOST_SUSPECTS: usize = 4096;
 /// Enough for a follower to start over after the archive, and to fetch again.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
@@ -38,6 +42,8 @@ pub(super) struct Evidence(Mutex<Findings>);
 
 #[derive(Default)]
 struct Findings {
+    /// When the log last told of an object that cannot be read.
+    warned_at: Option<Instant>,
     suspects: BTreeSet<i64>,
     /// Whether the archive should be compared with the bucket at once.
     wants_audit: bool,
@@ -260,11 +266,23 @@ impl Partition {
         let began = Instant::now();
         let look = self.look_at_segments(known.archiving.bucket()?, chain, offsets.clone());
         let result = timeout(ANSWER_WITHIN, look).await.unwrap_or_else(|_| Err(no_answer()));
-        known.archiving.note_look(began, result.is_ok());
+        let is_answered = result.is_ok() || answers(known.archiving.bucket()?).await;
+        known.archiving.note_look(began, is_answered);
+        if let Some(error) = result.as_ref().err().filter(|_| is_answered) {
+            self.warn_of_unreadable(offsets.start, error);
+        }
 
         let end_offset = self.verified_end(known.archiving.bucket()?, &result?).await?.max(offsets.start);
         self.archive.evidence.0.lock().seen = Some((offsets.start..end_offset, Instant::now()));
         Ok(end_offset)
+    }
+
+    fn warn_of_unreadable(&self, offset: i64, error: &BucketError) {
+        let warned_at = &mut self.archive.evidence.0.lock().warned_at;
+        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            *warned_at = Some(Instant::now());
+            warn!(partition = %self.id(), offset, %error, "records stay on the disk, because the bucket cannot deliver their object");
+        }
     }
 
     /// Where the first of these adjacent segments end that are intact. It has no time limit: a slow bucket is no outage.
@@ -334,4 +352,9 @@ impl Partition {
         segments.retain(|segment| segment.end_offset <= seen_end);
         Ok(segments)
     }
+}
+
+/// An object that a working bucket cannot deliver is no outage. It may be unreadable for good, as on a bad sector.
+async fn answers(bucket: &Bucket) -> bool {
+    timeout(ANY_ANSWER_WITHIN, bucket.answers()).await.unwrap_or(false)
 }
