@@ -35,12 +35,20 @@ impl Call for CleanEnd {
     type Answer = i64;
 }
 
-pub fn answer(replicas: &ReplicaManager, CleanEnd { id }: CleanEnd) -> Result<i64, ApiError> {
-    let clean_end = replicas.partition(id.topic_id, id.partition).map_or(Ok(0), |partition| of(&partition));
-    clean_end.map_err(|error| ApiError::new(ResponseError::KafkaStorageError, error.to_string()))
+pub async fn answer(replicas: &ReplicaManager, CleanEnd { id }: CleanEnd) -> Result<i64, ApiError> {
+    let Some(partition) = replicas.partition(id.topic_id, id.partition) else { return Ok(0) };
+    let failed = |error: LogError| ApiError::new(ResponseError::KafkaStorageError, error.to_string());
+
+    let clean_end = of(&partition).map_err(failed)?;
+    if clean_end > partition.log().start_offset() {
+        // A crash must not bring the old values back.
+        let synced = partition.log().place().store.sync_replacements();
+        synced.await.map_err(|error| failed(error.into()))?;
+    }
+    Ok(clean_end)
 }
 
-/// How far a replica is compacted for good. A backfill or the mender may still bring old values back.
+/// How far a replica is compacted. It is 0 while a backfill or the mender may still bring old values back.
 pub fn of(partition: &Partition) -> Result<i64, LogError> {
     if partition.is_tiered() || !partition.is_mended() { Ok(0) } else { partition.log().clean_end() }
 }

@@ -40,7 +40,7 @@ async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: B
         }
         Tag::Join => call.answer(|asked| join::answer(broker, asked)).await,
         Tag::MakeRoom => call.answer(|wanted| ready(make_room::answer(broker, wanted))).await,
-        Tag::CleanEnd => call.answer(|question| ready(clean_ends::answer(&broker.replicas, question))).await,
+        Tag::CleanEnd => call.answer(|question| clean_ends::answer(&broker.replicas, question)).await,
         Tag::Scrub => call.answer(|request| scrub::answer(&broker.replicas, request)).await,
         Tag::WallTime => call.answer(|WallTime {}| ready(Ok(broker.clock.wall_ms()))).await,
         Tag::SeenJumps => {
