@@ -208,7 +208,13 @@ impl DeadLetters {
 
             let memory = self.memory.reserve(range.most_bytes + opened_bytes).await;
             match source.read_anywhere(&range, false).await {
-                Cold::Ready(Ok(read)) => return Ok(Some((read.records, memory))),
+                Cold::Ready(Ok(read)) => {
+                    // A run that was mended meanwhile may still lack records.
+                    let end_offset = read.records.end_offset.min(range.end_offset);
+                    if source.checked_end(range.from_offset..end_offset) >= end_offset {
+                        return Ok(Some((read.records, memory)));
+                    }
+                }
                 Cold::Pending(download) => {
                     drop(memory);
                     download.ended().await;
