@@ -1,9 +1,11 @@
 //! What happens when `__transaction_state` refuses the end of a transaction, or a log loses records.
 
 use bytes::Bytes;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::state::Phase;
+use super::survey::{Behind, Findings, Survey};
 use super::*;
 use crate::coordinator::log::AppendError;
 use crate::coordinator::memory_log::{Fault, MemoryLog};
@@ -23,6 +25,10 @@ pub(super) struct World {
 
 impl World {
     pub(super) async fn new() -> Self {
+        Self::with_surveys(Arc::default(), Box::new(drop)).await
+    }
+
+    async fn with_surveys(can_logs_diverge: Arc<AtomicBool>, survey: Box<dyn Fn(Survey) + Send + Sync>) -> Self {
         let log = MemoryLog::new(1, 2 << 20);
         let (sender, endings) = unbounded_channel();
         let around = Arc::new(Surroundings {
@@ -31,8 +37,8 @@ impl World {
             feature_level: Box::new(|| 2),
             share_fate: Box::new(|_, _| false),
             write_markers: Box::new(move |ending| sender.send(ending).unwrap()),
-            can_logs_diverge: Box::new(|| false),
-            survey: Box::new(drop),
+            can_logs_diverge: Box::new(move || can_logs_diverge.load(Ordering::Relaxed)),
+            survey,
             sweep_interval: HOUR,
             expiry_interval: HOUR,
             expiration_ms: i64::MAX,
@@ -67,7 +73,7 @@ impl World {
             let producer = shard.begin(&id, None, 60_000, Some(7), effects)?;
             let partitions = [("orders".into(), [0].into())].into();
             shard.add(&id, producer, &partitions, 2, effects)?;
-            shard.end(&id, &End { producer, commit: true, version: 2 }, None, effects)
+            shard.end(&id, &End { producer, commit: true, version: 2 }, Some(8), effects)
         });
         ended.await.unwrap();
         self.endings.recv().await.unwrap()
@@ -203,4 +209,33 @@ async fn a_producer_is_fenced_if_the_records_after_its_last_decision_are_lost() 
         let verified = world.runtime.decide(0, move |shard, _| shard.verify("shop", Producer { id: 7, epoch }));
         assert!(matches!(verified.await, Err(Delay::Error(ResponseError::ProducerFenced))));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_partitions_are_asked_about_the_next_producer_id_of_an_exhausted_one() {
+    let (can_logs_diverge, (sender, mut surveys)) = (Arc::new(AtomicBool::new(false)), unbounded_channel());
+    let begin_survey = Box::new(move |survey| drop(sender.send(survey)));
+    let mut world = World::with_surveys(Arc::clone(&can_logs_diverge), begin_survey).await;
+    // Uses the epochs 0 to 32,765.
+    for _ in 0..43 {
+        let id = Arc::clone(&world.id);
+        let begun = world.runtime.decide(0, move |shard, effects| {
+            (0..762).try_for_each(|_| shard.begin(&id, None, 60_000, Some(7), effects).map(drop))
+        });
+        begun.await.unwrap();
+    }
+    assert_eq!(world.end().await.transaction.next_producer_id, 8);
+
+    can_logs_diverge.store(true, Ordering::Relaxed);
+    world.load_again().await;
+    let survey = surveys.recv().await.unwrap();
+    let (id, loaded) = survey.loaded[&8].clone();
+    let findings = Findings { behind: [(id, Behind { loaded, is_committed: None })].into(), ..Findings::default() };
+    world.runtime.decide(0, move |shard, effects| shard.surveyed(&survey.is_ours, findings, effects)).await.unwrap();
+    let ending = world.endings.recv().await.unwrap();
+    decide_in_the_end(&world.runtime, &ending, COMPLETE).await.unwrap();
+
+    let id = Arc::clone(&world.id);
+    let described = world.runtime.decide(0, move |shard, _| Ok::<_, ResponseError>(shard.describe(&id)));
+    assert_eq!(described.await.unwrap().unwrap().producer.epoch, i16::MAX, "its epochs could be given out again");
 }

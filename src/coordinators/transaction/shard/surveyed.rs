@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::{Delay, TransactionEffects, TransactionShard};
-use crate::transaction::state::{EPOCH_PER_TRANSACTION, Partitions, Phase, Refusal, Transaction};
+use crate::transaction::state::{EPOCH_PER_TRANSACTION, NO_PRODUCER_ID, Partitions, Phase, Refusal, Transaction};
 use crate::transaction::survey::{Behind, Findings, Survey};
 
 /// Whether the state of an id is known to be its newest.
@@ -20,6 +20,11 @@ pub(super) enum Standing {
     Behind(Behind),
 }
 
+/// Whether its epochs are used up, and it goes on with another producer id when its markers are written.
+fn is_rotating(transaction: &Transaction) -> bool {
+    transaction.next_producer_id != NO_PRODUCER_ID
+}
+
 impl TransactionShard {
     pub(super) fn begin_survey(&mut self) {
         if !(self.around.can_logs_diverge)() {
@@ -28,13 +33,18 @@ impl TransactionShard {
 
         let mut loaded = BTreeMap::new();
         let mut offsets = Vec::new();
-        for id in self.some(|transaction| transaction.producer.epoch < i16::MAX) {
+        for id in self.some(|transaction| transaction.producer.epoch < i16::MAX || is_rotating(transaction)) {
             let is_fenced_anyway = self.is_doubtful(&id);
             let Some(known) = self.known.get_mut(&id).filter(|_| !is_fenced_anyway) else { continue };
             let is_open = known.transaction.phase == Phase::Ongoing;
             known.standing = if is_open { Standing::LoadedOpen } else { Standing::LoadedIdle };
             offsets.push((Arc::clone(&id), known.loaded_offset.unwrap_or(0)));
-            loaded.insert(known.transaction.producer.id, (id, Arc::clone(&known.transaction)));
+
+            // Its client has been told the next producer id, so lost records would be about that one.
+            let stored = &known.transaction;
+            let rotated = is_rotating(stored).then(|| stored.complete(stored.updated_ms)).flatten();
+            let transaction = rotated.map_or_else(|| Arc::clone(stored), Arc::new);
+            loaded.insert(transaction.producer.id, (id, transaction));
         }
         (self.around.survey)(Survey { partition: self.partition, loaded, offsets, is_ours: Arc::clone(&self.is_ours) });
     }
@@ -77,8 +87,8 @@ impl TransactionShard {
         self.unheard = Some(findings.unheard);
         for id in self.some(|_| true) {
             let Some(known) = self.known.get_mut(&id) else { continue };
-            let behind =
-                findings.behind.remove(&id).filter(|one| one.loaded.producer.id == known.transaction.producer.id);
+            let producer_ids = [known.transaction.producer.id, known.transaction.next_producer_id];
+            let behind = findings.behind.remove(&id).filter(|one| producer_ids.contains(&one.loaded.producer.id));
             let has_outcome = behind.as_ref().is_some_and(|behind| behind.is_committed.is_some());
             let is_over = have_all_answered || !findings.doubted.contains(&id);
             // Waiting requests ask again.
