@@ -105,8 +105,8 @@ pub(super) fn mark_as_kept(local_id: LocalId) -> Write {
 impl ReplicaManager {
     /// Whether newer metadata may give this broker a partition back. After a restore, it offers its copies first.
     pub fn may_be_behind(&self, image: &MetadataImage) -> bool {
-        let own = image.broker(self.options.broker_id);
-        self.options.lease.is_in_doubt() || own.is_some_and(|own| image.was_restored_after(own.epoch))
+        // Before the registration, the lease knows nothing, and the metadata come in pages.
+        self.options.lease.is_in_doubt() || !self.may_lead(image)
     }
 
     /// A deleted topic does not come back.
