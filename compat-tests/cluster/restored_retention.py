@@ -93,6 +93,32 @@ def test_older_metadata_in_the_only_log_directory_delete_nothing_even_with_a_dam
         assert read(node, "raised", "kept") == RECORDS
 
 
+def test_a_run_without_a_log_directory_keeps_the_retention_of_its_topics_noted() -> None:
+    with Cluster(1, settings={"log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0}, log_dirs=2) as cluster:
+        node = cluster.nodes[1]
+        first, second = log_dirs(node)
+        topics = [f"raised{number}" for number in range(4)]
+        for topic in topics:
+            create(node, topic, "1", "--config", "retention.ms=1")
+        store(node, "backup", str(node.folder / "backup"))
+        for topic in topics:
+            tool("configs", "--alter", "--topic", topic, "--add-config", "retention.ms=987654321", node=node)
+            write(node, topic, "kept")
+
+        assert node.stop() == 0
+        away = second.rename(node.folder / "away")
+        cluster.restart(node)
+        assert node.stop() == 0
+        away.rename(second)
+
+        shutil.rmtree(first / "quorum")
+        [saved] = node.folder.glob("backup/*/quorum")
+        saved.rename(first / "quorum")
+        cluster.restart(node)
+        for topic in topics:
+            assert "retention.ms=987654321" in tool("configs", "--describe", "--topic", topic, node=node), topic
+
+
 def check_reapplied(cluster: Cluster) -> None:
     nodes = list(cluster.nodes.values())
     create(nodes[0], "raised", ":".join(map(str, cluster.nodes)), "--config", "retention.ms=1")

@@ -463,7 +463,8 @@ impl Node {
                 reapplied = retention_note::reapply_if_forgotten(&broker) => reapplied?,
                 why = broker.cluster.refused() => return Err(ClusterError::Start(why).into()),
             }
-        } else {
+        }
+        if config.is_broker() {
             retention_note::check(&broker, knows_last_run)?;
         }
         let witness = adoption::witness(&adopted, &broker).await;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-use super::metadata_notes::{note_directories, read_all, wait_for_files};
+use super::metadata_notes::{note_directories, path_in, read_all, wait_for_files};
 use super::{bootstrap, follow};
 use crate::api::Broker;
 use crate::cluster::decide::configs::{ConfigChange, ConfigOp};
@@ -149,16 +149,23 @@ fn overrule(notes: impl Display) -> String {
     format!("To let the restored settings delete records, remove {notes}")
 }
 
-/// For each start of a broker that is no controller, before anything is deleted. The error says why it must not go on.
+/// For each start of a broker, before anything is deleted. The error says why it must not go on. A controller has a note
+/// for this only if it was no controller in its last run.
 pub(super) fn check(broker: &Broker, knows_last_run: bool) -> Result<(), ClusterError> {
     // Only the first log directory has the broker's position in the metadata, and that one may be new.
     if knows_last_run && !is_first_start_after_restore(&broker.cluster.image(), broker.id) {
         return Ok(());
     }
 
+    let mut notes = read_all::<Note>(broker, FILE, RISK, |_| true)?;
+    if !broker.config().is_controller() {
+        let as_controller = read_all::<ControllerNote>(broker, CONTROLLER_FILE, RISK, |_| true)?;
+        notes.extend(as_controller.into_iter().map(|(note, path)| (note.topics, path)));
+    }
+
     let mut note = Note::new();
     let mut paths = Vec::new();
-    for (topics, path) in read_all::<Note>(broker, FILE, RISK, |_| true)? {
+    for (topics, path) in notes {
         for (id, policy) in topics {
             note.entry(id).and_modify(|known| *known = known.union(policy)).or_insert(policy);
         }
@@ -219,7 +226,28 @@ pub(super) async fn wait_until_stored(broker: &Broker) {
 }
 
 fn current_note(broker: &Broker) -> Note {
-    broker.replicas.partitions().iter().map(|one| (one.id().topic_id, Policy::of(&one.config()))).collect()
+    let served = broker.replicas.partitions();
+    let mut note: Note = served.iter().map(|one| (one.id().topic_id, Policy::of(&one.config()))).collect();
+
+    // The records in an offline directory may come back after a restore.
+    let (image, resolve) = (broker.cluster.image(), follow::resolver(broker.shared_config()));
+    for topic in image.topics() {
+        if !note.contains_key(&topic.id) && topic.partitions.iter().any(|state| state.replicas.contains(&broker.id)) {
+            note.insert(topic.id, Policy::of(&resolve(&image, &topic.name)));
+        }
+    }
+    note
+}
+
+/// Also removes the note of the other role, which would grow outdated. Blocks.
+fn store(directory: &Path, file: &str, content: &impl Serialize) -> io::Result<()> {
+    directory_history::write(directory, file, content)?;
+
+    let other = if file == FILE { CONTROLLER_FILE } else { FILE };
+    match fs::remove_file(path_in(directory, other)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 async fn update(broker: &Broker, directory: PathBuf, noted: &mut Option<Note>) -> io::Result<()> {
@@ -234,9 +262,9 @@ async fn update(broker: &Broker, directory: PathBuf, noted: &mut Option<Note>) -
     if broker.config().is_controller() {
         let Some(position) = Position::of(&broker.cluster.image()) else { return Ok(()) };
         let content = ControllerNote { position, topics };
-        tokio::task::spawn_blocking(move || directory_history::write(&directory, CONTROLLER_FILE, &content)).await??;
+        tokio::task::spawn_blocking(move || store(&directory, CONTROLLER_FILE, &content)).await??;
     } else {
-        tokio::task::spawn_blocking(move || directory_history::write(&directory, FILE, &topics)).await??;
+        tokio::task::spawn_blocking(move || store(&directory, FILE, &topics)).await??;
     }
     *noted = Some(note);
     Ok(())
