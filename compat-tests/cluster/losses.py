@@ -7,11 +7,12 @@ import re
 import shutil
 import subprocess
 import time
+import urllib.request
 
 from confluent_kafka import Producer, TopicPartition
 from doubt import commit
 from load import consumer, read_all
-from nodes import CLUSTER_ID, OTTLA, Cluster, Node, eventually, run, tool, until
+from nodes import CLUSTER_ID, OTTLA, Cluster, Node, eventually, free_ports, run, tool, until
 from replication import bootstrap, in_sync, until_in_sync
 
 RECORDS = 500
@@ -237,6 +238,42 @@ def test_a_directory_that_is_not_mounted_keeps_its_partitions() -> None:
         for topic in topics:
             write(node, topic, "last", 5)
             assert read(node, topic, "last") == 5
+
+
+def run_as_controller(node: Node) -> None:
+    """Starts and stops a combined node as a controller only, with its first log directory."""
+    before = dict(node.settings)
+    [listener] = re.findall(r"CONTROLLER://[^,]+", str(before["listeners"]))
+    node.settings |= {"process.roles": "controller", "listeners": listener, "log.dirs": log_dirs(node)[0]}
+    node.settings["metrics.address"] = f"127.0.0.1:{free_ports(1)[0]}"
+    node.start()
+
+    def is_ready() -> bool:
+        with contextlib.suppress(OSError), urllib.request.urlopen(f"http://{node.settings['metrics.address']}/ready", timeout=10):
+            return True
+        return False
+
+    until("the controller is ready", is_ready, 60)
+    assert node.stop() == 0
+    node.settings = before
+
+
+def test_a_run_as_controller_only_leaves_the_replicas_alone() -> None:
+    with Cluster(voters=1, log_dirs=2) as cluster:
+        node = cluster.nodes[1]
+        topics = [f"topic{number}" for number in range(4)]
+        for topic in topics:
+            tool("topics", "--create", "--topic", topic, node=node)
+            write(node, topic, "old", 20)
+        lose_power(node)
+        last_run = log_dirs(node)[0] / "last.run"
+        sign = last_run.read_text()
+
+        run_as_controller(node)
+        after = last_run.read_text()
+        cluster.restart(node)
+        assert {read(node, topic, "old") for topic in topics} == {20}
+        assert after == sign, "the quorum would never learn of the power failure"
 
 
 def test_one_of_three_directories_stays_offline_while_it_is_not_mounted() -> None:

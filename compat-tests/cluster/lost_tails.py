@@ -2,8 +2,9 @@
 
 import contextlib
 import os
+import pathlib
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from confluent_kafka import Consumer, TopicPartition
 from damage import record_files
@@ -43,13 +44,18 @@ def prepare(cluster: Cluster, replicas: str) -> None:
     write(first, TOPIC, "kept", 5)
 
 
-def lose_writes(cluster: Cluster, node: Node, text: bytes) -> None:
-    """A power failure takes the write with this text, and all after it."""
-    lose_power(node)
-    [path] = [path for path in record_files(node) if text in path.read_bytes()]
+def cut_writes(files: Iterable[pathlib.Path], text: bytes) -> None:
+    """The file with this text keeps its size, and has only zeros from the text on."""
+    [path] = [path for path in files if text in path.read_bytes()]
     size_bytes = path.stat().st_size
     os.truncate(path, path.read_bytes().index(text))
     os.truncate(path, size_bytes)
+
+
+def lose_writes(cluster: Cluster, node: Node, text: bytes) -> None:
+    """A power failure takes the write with this text, and all after it."""
+    lose_power(node)
+    cut_writes(record_files(node), text)
     (log_dirs(node)[0] / "end-mark").unlink()
     cluster.restart(node)
 
@@ -145,6 +151,39 @@ def test_a_group_skips_nothing_after_a_power_failure_of_the_only_replica() -> No
         cluster.restart(holder)
         write(first, TOPIC, "later", 1)
         assert committed(first, "ahead") == 25
+
+
+def test_a_group_skips_nothing_after_a_clean_stop_without_the_directory_that_lost_power() -> None:
+    cluster = Cluster(voters=1, settings=SETTINGS, log_dirs=2)
+    node = cluster.nodes[1]
+    first, second = log_dirs(node)
+    node.settings["cordoned.log.dirs"] = second
+    with cluster:
+        create(node, "__consumer_offsets", "1")
+        assert node.stop() == 0
+        node.settings["cordoned.log.dirs"] = first
+        cluster.restart(node)
+        create(node, TOPIC, "1")
+        write(node, TOPIC, "kept", 5)
+        write(node, TOPIC, "unsynced", 1)
+        commit(node, ahead=6)
+
+        lose_power(node)
+        cut_writes(second.glob("records/*.rec"), b"unsynced-0")
+        for name in ("end-mark", "history/end-mark.copy"):
+            (second / name).unlink()
+
+        # The disk is mounted too late for this run.
+        unmounted = second.rename(cluster.folder / "unmounted")
+        cluster.restart(node)
+        unmounted.rename(second)
+        assert node.stop() == 0
+
+        cluster.restart(node)
+        write(node, TOPIC, "new", 20)
+        assert tool("get-offsets", "--topic", TOPIC, node=node).strip() == f"{TOPIC}:0:25"
+        offset = committed(node, "ahead")
+        assert offset == 5, f"the group goes on at offset {offset}, but the new records begin at 5"
 
 
 def test_a_kill_moves_no_group_that_is_ahead_on_purpose() -> None:

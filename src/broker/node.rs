@@ -449,8 +449,9 @@ impl Node {
         let mut tasks = Tasks::default();
         let trial = bucket::Trial::run(&status, &broker, &mut tasks).await?;
         let (image, subscription) = broker.cluster.subscribe();
-        if config.is_broker() {
-            broker.replicas.wait_for_registration();
+        match config.is_broker() {
+            true => broker.replicas.wait_for_registration(),
+            false => broker.replicas.serve_nothing(),
         }
         let follower = Follower::start(Arc::clone(&broker), Arc::clone(channels), image, subscription, limits).await;
         tasks.spawn(follower.run());
@@ -594,7 +595,8 @@ impl Node {
         broker.cluster.say_goodbye().await;
         controllers.stop(LAST_ANSWERS_BOUND).await;
         if close(broker.replicas.stores(), Some(&broker.cluster)).await {
-            last_run::directories(&broker.config()).iter().for_each(|directory| last_run::end(directory));
+            let online = backups::online_directories(&broker.config(), broker.replicas.stores());
+            last_run::end_all(&broker.config(), &online);
             backups::advance_history(&broker.config(), broker.replicas.stores()).await;
         }
         adoption::stopped(adopted, witness, serving).await;

@@ -186,7 +186,7 @@ pub(super) async fn keep_advancing_history(config: Arc<BrokerConfig>, stores: Ve
     }
 }
 
-fn online_directories(config: &BrokerConfig, stores: &[Arc<dyn RecordStore>]) -> Vec<PathBuf> {
+pub(super) fn online_directories(config: &BrokerConfig, stores: &[Arc<dyn RecordStore>]) -> Vec<PathBuf> {
     let mut directories = config.log_dirs();
     let metadata = config.metadata_log_dir();
     if !directories.contains(&metadata) {

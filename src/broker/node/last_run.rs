@@ -26,7 +26,7 @@ use crate::config::meta_properties::{
     self, LAST_REGISTRATION, LAST_RUN, LOST_END, MetaError, REPAIRED, STOPPED, boot_id,
 };
 use crate::replica::ReplicaManager;
-use crate::store::{Health, continuity};
+use crate::store::{Health, continuity, disk};
 
 /// How often the log directories are looked at.
 const LOOK: Duration = Duration::from_millis(250);
@@ -213,6 +213,16 @@ fn remove_mark(directory: &Path, name: &str) {
         && error.kind() != io::ErrorKind::NotFound
     {
         tracing::warn!(%error, directory = %directory.display(), file = name, "cannot remove the mark of a loss");
+    }
+}
+
+/// Calls [`end`] for the directories whose records this run has served. The others may still have the only sign of a
+/// power failure or a restore: one that was mounted too late, or those of a broker that has run as a controller only.
+pub(super) fn end_all(config: &BrokerConfig, online: &[PathBuf]) {
+    let is_brokers = |directory: &Path| directory.join(LAST_REGISTRATION).exists() || disk::has_records(directory);
+    let is_served = |directory: &Path| config.is_broker() || !is_brokers(directory);
+    for directory in directories(config).iter().filter(|one| online.contains(one) && is_served(one)) {
+        end(directory);
     }
 }
 

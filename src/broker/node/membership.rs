@@ -440,7 +440,9 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     if let Some(rewind) = fences_after {
         rewinds::wait_for_fences(broker, rewind).await;
     }
-    rewinds::forget(&directories);
+    // The groups in a directory that did not open are not fenced yet.
+    let online = backups::online_directories(&config, broker.replicas.stores());
+    rewinds::forget(directories.iter().filter(|directory| online.contains(directory)));
     broker.replicas.create_missing(broker.cluster.image().offset());
     // The start need not wait for the disk.
     let has_gaps = broker.replicas.partitions().iter().any(|partition| partition.was_repaired());

@@ -117,7 +117,7 @@ pub(super) async fn report_forgotten_epochs(broker: &Broker) -> Result<(), Clust
 }
 
 /// The broker has registered. Waits for the disk, so that a power failure brings no mark back.
-pub(super) fn forget(log_dirs: &[PathBuf]) {
+pub(super) fn forget<'a>(log_dirs: impl Iterator<Item = &'a PathBuf>) {
     for path in log_dirs {
         for mark in [Mark::Restored, Mark::LostWrites].into_iter().filter(|mark| mark.is_in(path)) {
             let sync = |()| File::open(path.join(directory_history::FOLDER))?.sync_all();
@@ -196,6 +196,10 @@ fn remove_fence_marks(config: &BrokerConfig) {
 
 /// Repeats the fences until they are stored, also if the disk has not taken that mark. Then removes it.
 pub(super) async fn finish_fences(broker: Arc<Broker>) {
+    if !broker.config().is_broker() {
+        return;
+    }
+
     while !wait_until_fenced(&broker).await {}
     may_block(|| remove_fence_marks(&broker.config()));
 }

@@ -166,6 +166,10 @@ async fn delegation_tokens(broker: Arc<Broker>) {
 }
 
 async fn strays(broker: Arc<Broker>) {
+    if !broker.config().is_broker() {
+        return;
+    }
+
     let delay_ms = match broker.config().stray_delete_delay_ms {
         ..0 => i64::MAX,
         delay_ms => delay_ms,

@@ -387,6 +387,10 @@ impl ReplicaManager {
         shared: &TopicShared,
         changes: &mut Changes,
     ) {
+        if self.serves_nothing() {
+            return;
+        }
+
         let id = TopicIdPartition { topic_id: topic.id, partition };
         if !state.replicas.contains(&self.options.broker_id) {
             return self.give_up(image, &id, changes);

@@ -156,7 +156,8 @@ pub fn doubted_tails(
     rewind: Rewind,
 ) -> Option<Record> {
     // One store keeps the order of its writes, so no commit of an offset outlasts its record.
-    let is_only_store = broker.log_dirs.len() == 1 && image.is_only_broker(broker.id);
+    let is_only_store =
+        broker.log_dirs.len() == 1 && rewind != Rewind::LostDirectory && image.is_only_broker(broker.id);
     if rewind >= Rewind::Whole || is_only_store || !are_doubts_noted(image) {
         return None;
     }

@@ -19,6 +19,8 @@ pub(super) struct Missing {
     /// `None`: they are created at once.
     held: Mutex<Option<Vec<TopicIdPartition>>>,
     may_have_moved: AtomicBool,
+    /// Then no replica is opened either.
+    is_no_broker: AtomicBool,
 }
 
 impl Missing {
@@ -38,6 +40,16 @@ impl ReplicaManager {
     /// Has new replicas wait for [`Self::create_missing`]. Call it before the first image.
     pub fn wait_for_registration(&self) {
         self.missing.held.lock().get_or_insert_default();
+    }
+
+    /// For a node that is only a controller. It may have been a broker before, and become one again. It never
+    /// registers, so it must not create, change or delete replicas. Call it before the first image.
+    pub fn serve_nothing(&self) {
+        self.missing.is_no_broker.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn serves_nothing(&self) -> bool {
+        self.missing.is_no_broker.load(Ordering::Relaxed)
     }
 
     /// The metadata are older than the logs. A missing replica may have moved to a broker that they do not know.
