@@ -393,7 +393,8 @@ def test_a_killed_broker_whose_newest_record_is_damaged_does_not_lead() -> None:
         with path.open("r+b") as file:
             file.truncate(file.read().index(b"newest"))
         # A tool that opens the store first must not hide the loss.
-        subprocess.run([OTTLA, "store", "check", log_dirs(damaged)[0]], check=True, capture_output=True)
+        checked = subprocess.run([OTTLA, "store", "check", log_dirs(damaged)[0]], capture_output=True, text=True)
+        assert checked.returncode == 1 and "acknowledged writes are lost" in checked.stdout, checked
 
         cluster.restart(damaged)
         assert "Leader: none" in tool("topics", "--describe", "--topic", "records", node=quorum)

@@ -1,7 +1,10 @@
 //! `ottla store`: finds and removes damaged records in log directories, and makes backups. Only for a backup, a broker may use them at the same time.
 
 use clap::{Args, Subcommand};
+use std::collections::BTreeMap;
+use std::fs::{File, TryLockError};
 use std::io::{self, BufRead, IsTerminal, Write as _};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -23,6 +26,10 @@ use crate::store::{continuity, spare};
 use crate::tools::progress::Progress;
 use crate::types::id::uuid_text;
 
+/// What a broker knows that older controllers do not (`node/retention_note.rs`, `node/lost_tails.rs`). A controller's
+/// note of the retention stays out: its backup has the metadata themselves.
+const NOTES_OF_METADATA: [&str; 3] = ["retention.json", "lost-tails.json", "lost-tails.copy.json"];
+
 #[derive(Subcommand, Debug)]
 pub(super) enum Store {
     #[command(flatten)]
@@ -33,7 +40,7 @@ pub(super) enum Store {
 
 #[derive(Subcommand, Debug)]
 pub(super) enum StoreCommand {
-    /// Read every record and compare it with its checksum. The exit code is 1 if something is damaged.
+    /// Read every record and compare it with its checksum. The exit code is 1 if something is damaged or lost.
     Check(Folders),
     /// Show damaged records and remove them after a confirmation. All other records stay.
     Repair {
@@ -122,6 +129,7 @@ impl StoreCommand {
             return super::refused(error);
         }
 
+        print_warnings();
         let mut code = 0;
         // One backup has all folders.
         let count = if matches!(self, Self::Backup { .. }) { 1 } else { paths.len() };
@@ -163,6 +171,13 @@ impl StoreCommand {
     }
 }
 
+/// Opening a store recovers it. So the next start does not repeat what this command finds.
+fn print_warnings() {
+    let lines = tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).with_target(false).without_time();
+    // A program that calls this command may have its own log.
+    let _ = lines.with_max_level(tracing::Level::WARN).try_init();
+}
+
 /// Runs a command that opens the directory. If that is a backup, the list of its files fits again afterwards.
 fn keeping_manifest(path: &Path, command: impl FnOnce() -> Result<u8, String>) -> Result<u8, String> {
     check_complete(path)?;
@@ -194,6 +209,9 @@ fn mark_copies(originals: &[PathBuf], copies: &[PathBuf], notes: &[SavedNotes]) 
     copies.iter().zip(notes).try_for_each(|(copy, notes)| notes.write(copy))?;
     // With this note, a restore keeps the records although their retention has passed since.
     pairs().try_for_each(|(from, to)| directory_history::copy(from, to, clock_jumps::NOTE_FILE))?;
+    for note in NOTES_OF_METADATA {
+        pairs().try_for_each(|(from, to)| directory_history::copy(from, to, note))?;
+    }
     directory_history::note_backup(copies)?;
     for mark in directory_history::Mark::BACKED_UP {
         pairs().try_for_each(|(from, to)| mark.put(to, mark.is_in(from)))?;
@@ -228,11 +246,45 @@ fn place_in(to: &Path, path: &Path, count: usize) -> PathBuf {
     }
 }
 
+/// Backups to other file systems share one folder for their links, so only one may run. The locks end with the files.
+///
+/// They are on `records/`, because the broker and `ottla adopt` lock the log directory.
+fn wait_for_other_backups(paths: &[PathBuf]) -> Vec<File> {
+    let open = |path| {
+        let folder = File::open(Path::join(path, "records")).ok()?;
+        let found = folder.metadata().ok()?;
+        Some(((found.dev(), found.ino()), (path, folder)))
+    };
+    // All backups lock in the same order, so no two wait for each other.
+    let folders: BTreeMap<_, _> = paths.iter().map(PathBuf::as_path).filter_map(open).collect();
+
+    for (path, folder) in folders.values() {
+        // A file system that cannot lock folders still needs its backups.
+        if matches!(folder.try_lock(), Err(TryLockError::WouldBlock)) {
+            eprintln!("ottla: waiting for another backup of {}", path.display());
+            while folder.lock().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted) {}
+        }
+    }
+    folders.into_values().map(|(_, folder)| folder).collect()
+}
+
+/// Whether the directory must have all that its broker has acknowledged. A power failure may take the newest writes.
+fn must_have_all_writes(path: &Path) -> bool {
+    let last_run = std::fs::read_to_string(path.join(LAST_RUN)).unwrap_or_default();
+    // A broker that runs has the same proof as a killed one.
+    last_run.trim() == meta_properties::STOPPED || continuity::is_kill_proven(path)
+}
+
 fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
-    let place = |path: &PathBuf| backup::Place { from: path.clone(), to: place_in(to, path, paths.len()) };
+    let _locks = wait_for_other_backups(paths);
+    let place = |path: &PathBuf| backup::Place {
+        from: path.clone(),
+        to: place_in(to, path, paths.len()),
+        has_kept_writes: must_have_all_writes(path),
+    };
     let places: Vec<backup::Place> = paths.iter().map(place).collect();
     let mut ids = Vec::new();
-    for backup::Place { from, to } in &places {
+    for backup::Place { from, to, .. } in &places {
         if places.iter().filter(|other| other.to == *to).count() > 1 {
             return Err(format!("two folders would get the name {}: name one by another path", to.display()));
         }
@@ -257,7 +309,7 @@ fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
     let finish = |copies: &[PathBuf]| mark_copies(paths, copies, &notes);
     let sizes = backup::back_up_all(&places, meta_properties::BACKED_UP, &[(LAST_RUN, &note)], mark_restored, finish)
         .map_err(|error| format!("cannot back up: {error}"))?;
-    for (backup::Place { from, to }, bytes) in places.iter().zip(sizes) {
+    for (backup::Place { from, to, .. }, bytes) in places.iter().zip(sizes) {
         println!("{}: saved {} MiB of records in {}", from.display(), bytes / (1024 * 1024), to.display());
         let truncated = from.join(crate::store::TRUNCATED);
         if truncated.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
@@ -346,8 +398,23 @@ fn block_on<T>(future: impl Future<Output = T>) -> Result<T, String> {
     Ok(runtime.map_err(|error| error.to_string())?.block_on(future))
 }
 
+/// Call it right after the store was opened, which moves the end mark back. Returns whether records are lost.
+fn report_lost_end(path: &Path, end_before: Option<u64>) -> bool {
+    let has_gone_back = backup::acknowledged_end(path) < end_before && path.join(meta_properties::LOST_END).exists();
+    let is_lost = has_gone_back && must_have_all_writes(path);
+    if is_lost {
+        println!(
+            "{}: the newest acknowledged writes are lost, although the machine has not lost power. Check the disk. At its next start, the broker copies the records from other replicas, if there are any.",
+            path.display()
+        );
+    }
+    is_lost
+}
+
 fn check(path: &Path) -> Result<u8, String> {
+    let end_before = backup::acknowledged_end(path);
     let store = open(path, false)?;
+    let has_lost_end = report_lost_end(path, end_before);
     let lost_writes = match store.health() {
         Health::ReadOnly { reason } => Some(reason),
         _ => None,
@@ -361,8 +428,10 @@ fn check(path: &Path) -> Result<u8, String> {
     } else {
         close(&store)?;
     }
-    show(path, &broken, &store.partitions().map_err(|error| error.to_string())?);
-    Ok(if broken.is_empty() && lost_writes.is_none() { 0 } else { FAILED })
+    if !broken.is_empty() || !has_lost_end {
+        show(path, &broken, &store.partitions().map_err(|error| error.to_string())?);
+    }
+    Ok(if broken.is_empty() && lost_writes.is_none() && !has_lost_end { 0 } else { FAILED })
 }
 
 fn find(store: &DiskStore) -> Result<Vec<Broken>, String> {
@@ -394,15 +463,19 @@ fn show(path: &Path, broken: &[Broken], partitions: &[PartitionRow]) {
 }
 
 fn repair(path: &Path, options: RepairOptions) -> Result<u8, String> {
+    let end_before = backup::acknowledged_end(path);
     let store = match try_open(path, false)? {
         Ok(store) => store,
         Err(error) => return go_on_without(path, options, &error.to_string()),
     };
+    let has_lost_end = report_lost_end(path, end_before);
     let lost_writes = matches!(store.health(), Health::ReadOnly { .. });
     let before = store.partitions().map_err(|error| error.to_string())?;
     let broken = find(&store)?;
     if broken.is_empty() && !lost_writes {
-        show(path, &broken, &before);
+        if !has_lost_end {
+            show(path, &broken, &before);
+        }
         close(&store)?;
         return Ok(0);
     }

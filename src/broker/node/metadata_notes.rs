@@ -126,7 +126,7 @@ fn read_in<T: DeserializeOwned>(directory: &Path, file: &str) -> Vec<(io::Result
     let newer = unfinished(&path);
     let mut found = vec![(read_file_or_copy(&path, &path_in(directory, &copy_of(file))), path)];
 
-    // A backup has no notes either. And people move a full directory to a larger disk, which counts as a restore.
+    // People move a full directory to a larger disk, which counts as a restore.
     if !last_run::is_copy(directory) {
         let explain = |error| io::Error::other(format!("the last run could not store its newest note: {error}"));
         found.push((read_file(&newer).map_err(explain), newer));

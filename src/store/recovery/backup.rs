@@ -22,8 +22,11 @@ use crate::index::copy;
 use crate::io::borrowed::{self, Paths};
 use crate::io::{BLOCK_BYTES, Disk, Folder, Through, sync_folder};
 use crate::reclaim::spare;
+use crate::write::end_mark::EndMark;
 use crate::write::spool::replay;
 use crate::{StoreError, WrittenEnd};
+
+pub use crate::write::spool::replay::{spool_in, spooled_runs};
 
 /// How often to begin again because the broker has removed a file.
 const ATTEMPTS: usize = 100;
@@ -53,6 +56,8 @@ pub const QUORUM_SYNC_MARK: &str = "SYNCED";
 pub struct Place {
     pub from: PathBuf,
     pub to: PathBuf,
+    /// Whether `from` must have all acknowledged writes. After a power failure or in a snapshot, it need not.
+    pub has_kept_writes: bool,
 }
 
 impl Place {
@@ -63,6 +68,11 @@ impl Place {
     fn failed(&self, error: &io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("from {} to {}: {error}", self.from.display(), self.to.display()))
     }
+}
+
+/// Grows with each acknowledged write. If it falls while a store is opened, that has found a loss.
+pub fn acknowledged_end(log_dir: &Path) -> Option<u64> {
+    EndMark::read(log_dir)
 }
 
 /// Opens the copy of the quorum's folder, and notes in it that it is from a backup.
@@ -107,7 +117,8 @@ pub fn back_up_all(
 
 #[cfg(test)]
 pub fn back_up(from: &Path, to: &Path, copied: &[&str], notes: &[(&str, &str)]) -> io::Result<Vec<u64>> {
-    back_up_all(&[Place { from: from.to_owned(), to: to.to_owned() }], copied, notes, |_| Ok(()), |_| Ok(()))
+    let place = Place { from: from.to_owned(), to: to.to_owned(), has_kept_writes: true };
+    back_up_all(&[place], copied, notes, |_| Ok(()), |_| Ok(()))
 }
 
 fn save_the_rest(
@@ -218,6 +229,8 @@ struct Records<'a> {
     /// Links need the same file system. If the backup is on another one, this folder holds the files until they are copied.
     held: Option<PathBuf>,
     borrowed: Paths,
+    /// The end mark from before the backup, if the log must reach it.
+    acknowledged: Option<(u64, Seed)>,
 }
 
 impl<'a> Records<'a> {
@@ -228,6 +241,8 @@ impl<'a> Records<'a> {
             return Ok(None);
         }
         let store_id = read_or_make_properties(from).map_err(io::Error::other)?.store_id;
+        // The mark comes first, because it also counts the groups in the spool.
+        let acknowledged = EndMark::read_with_seed(from).filter(|_| place.has_kept_writes);
         empty_spool(from)?;
         let held = match fs::hard_link(from.join(PROPERTIES), to.join("link.probe")) {
             Ok(()) => fs::remove_file(to.join("link.probe")).map(|()| None)?,
@@ -237,7 +252,7 @@ impl<'a> Records<'a> {
             // A volume that is full needs its backup most. The broker takes this space back.
             spare::release(from, LINKS_BYTES);
         }
-        Ok(Some(Self { place, store_id, held, borrowed: borrowed::read_list(from)? }))
+        Ok(Some(Self { place, store_id, held, borrowed: borrowed::read_list(from)?, acknowledged }))
     }
 
     fn linked(&self) -> PathBuf {
@@ -262,14 +277,27 @@ impl<'a> Records<'a> {
         // The page cache can hold what was there before a direct write of the broker.
         let disk = Folder::new(&self.linked(), true)?;
         for file_id in log_files(&self.linked())?.into_iter().rev() {
-            let end = written_end(&disk, file_id)?;
+            let (end, next_sequence) = written_end(&disk, file_id)?;
             // A recovery has cut off its first group. The index may have its position there.
             let is_cut = end > 0 && fs::metadata(self.linked().join(file_name(file_id)))?.len() == end;
             if end > FILE_HEADER_BYTES as u64 || is_cut {
-                return Ok((file_id, end));
+                return self.check_end(file_id, next_sequence).map(|()| (file_id, end));
             }
         }
-        Ok((0, 0))
+        self.check_end(0, None).map(|()| (0, 0))
+    }
+
+    /// In the files alone, a damaged or missing end looks like a write that is still on its way.
+    fn check_end(&self, last_file_id: u64, next_sequence: Option<u64>) -> io::Result<()> {
+        let Some((sequence, Seed { file_id, .. })) = self.acknowledged else { return Ok(()) };
+        let lacks_groups = last_file_id == file_id && next_sequence.is_some_and(|next| next < sequence);
+        if last_file_id < file_id || lacks_groups {
+            return Err(damaged(&format!(
+                "{} is damaged or missing, and has acknowledged records",
+                file_name(file_id)
+            )));
+        }
+        Ok(())
     }
 
     /// Whether the linked files have everything up to an end that the broker has told.
@@ -279,7 +307,7 @@ impl<'a> Records<'a> {
         if !self.link_newer()? || (file_id != 0 && !log_files(&linked)?.contains(&file_id)) {
             return Ok(false);
         }
-        Ok(file_id == 0 || written_end(&Folder::new(&linked, true)?, file_id)? >= position)
+        Ok(file_id == 0 || written_end(&Folder::new(&linked, true)?, file_id)?.0 >= position)
     }
 
     fn save(&self, end: WrittenEnd) -> io::Result<u64> {
@@ -474,7 +502,7 @@ fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: WrittenEnd, 
             (Some((FileKind::Log, file_id)), (last, end))
                 if file_id == last || (file_id < last && has_unused_end(&disk, &name)?) =>
             {
-                let end = if file_id == last { end } else { written_end(&disk, file_id)? };
+                let end = if file_id == last { end } else { written_end(&disk, file_id)?.0 };
                 // The link must not be written to: it is the broker's own file.
                 let own = beside(&target, ".tmp");
                 bytes += copy_from_device(&disk, &name, make_file_like(&source, &own)?, end)?;
@@ -513,8 +541,15 @@ fn has_unused_end(disk: &Folder, name: &str) -> io::Result<bool> {
     Ok(last_block.iter().all(|byte| *byte == 0))
 }
 
-/// Where the complete groups of a record file end. The broker may be writing the ones behind.
-fn written_end(disk: &Folder, file_id: u64) -> io::Result<u64> {
+fn damaged(what: &str) -> io::Error {
+    io::Error::other(format!(
+        "{what}. To keep all that is left, stop the broker and copy the folder with `cp -a`. Then see `ottla store check`"
+    ))
+}
+
+/// Where the complete groups of a record file end, and the sequence number of the next one if a header tells it.
+/// The broker may be writing the ones behind.
+fn written_end(disk: &Folder, file_id: u64) -> io::Result<(u64, Option<u64>)> {
     let name = file_name(file_id);
     let mut ended_at = None;
     loop {
@@ -523,23 +558,23 @@ fn written_end(disk: &Folder, file_id: u64) -> io::Result<u64> {
         let seed = header.as_ref().map_or(Seed { file_id, salt: 0 }, |header| header.seed);
         let found = Walked::new(file, seed).and_then(|mut walked| match header {
             Ok(_) => end_of_groups(&mut walked),
-            Err(_) => Ok((0, walked.holds_anything(FILE_HEADER_BYTES as u64)?)),
+            Err(_) => Ok((0, None, walked.holds_anything(FILE_HEADER_BYTES as u64)?)),
         });
 
-        let (end, is_damaged) = found.map_err(io::Error::other)?;
+        let (end, next_sequence, is_damaged) = found.map_err(io::Error::other)?;
         if !is_damaged {
-            return Ok(end);
+            return Ok((end, next_sequence));
         }
         if ended_at == Some(end) {
-            return Err(io::Error::other(format!("{name} is damaged at byte {end}; see `ottla store check`")));
+            return Err(damaged(&format!("{name} is damaged at byte {end}")));
         }
         // The broker may have written more meanwhile.
         ended_at = Some(end);
     }
 }
 
-/// Also returns whether a later group says that the first broken one was synced.
-fn end_of_groups(walked: &mut Walked) -> Result<(u64, bool), StoreError> {
+/// As [`written_end`]. Also returns whether a later group says that the first broken one was synced.
+fn end_of_groups(walked: &mut Walked) -> Result<(u64, Option<u64>, bool), StoreError> {
     let start = FILE_HEADER_BYTES as u64;
     let (mut position, mut synced_through) = (start, 0);
     while let Some(group) = walked.group_at(position)? {
@@ -560,7 +595,7 @@ fn end_of_groups(walked: &mut Walked) -> Result<(u64, bool), StoreError> {
     // If the file's first header is broken, only the one after it tells a missing sequence number.
     let is_damaged = walked
         .any_header(end, |_, header| header.synced_through >= *next.get_or_insert(header.sequence.saturating_sub(1)))?;
-    Ok((end, is_damaged))
+    Ok((end, next, is_damaged))
 }
 
 /// Copies the metadata, and marks them as a backup. Their database may be open: while no file appears or goes, it only adds to the ends of files.

@@ -42,7 +42,11 @@ fn a_backup_of_two_stores_is_one_moment() {
     let (written, stops) = (AtomicI64::new(0), AtomicBool::new(false));
     let back_up = |number: usize| {
         let before = written.load(Ordering::Acquire);
-        let place = |name| Place { from: folder.path().join(name), to: folder.path().join(format!("{name}-{number}")) };
+        let place = |name| Place {
+            from: folder.path().join(name),
+            to: folder.path().join(format!("{name}-{number}")),
+            has_kept_writes: true,
+        };
         let places = names.map(place);
         back_up_all(&places, &[], &[], |_| Ok(()), |_| Ok(())).expect("a backup");
         let [first, second] = places.map(|place| open(&place.to).partitions().expect("rows")[0].log_end_offset);

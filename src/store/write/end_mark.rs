@@ -31,7 +31,12 @@ pub(crate) struct EndMark {
 impl EndMark {
     /// The number of the next group, as the last process has noted it.
     pub(crate) fn read(log_dir: &Path) -> Option<u64> {
-        decode(&fs::read(log_dir.join(FILE)).ok()?).map(|(sequence, _)| sequence)
+        Self::read_with_seed(log_dir).map(|(sequence, _)| sequence)
+    }
+
+    /// Also returns the seed of the last group's file.
+    pub(crate) fn read_with_seed(log_dir: &Path) -> Option<(u64, Seed)> {
+        decode(&fs::read(log_dir.join(FILE)).ok()?)
     }
 
     /// `end` and the files' salts are what recovery has found. Leaves [`LOST_END`] if groups may be missing.

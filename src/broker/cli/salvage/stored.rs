@@ -1,4 +1,4 @@
-//! Reads partitions from segments and record files, without an index.
+//! Reads partitions from segments, record files and the spool, without an index.
 //!
 //! Files can overlap. So their batches are merged by offset, and equal records count once.
 
@@ -13,6 +13,7 @@ use super::SalvageError;
 use super::outcomes::Outcomes;
 use super::records::{self, Record};
 use crate::protocol::record_batch::{BatchView, Batches};
+use crate::store::backup::{spool_in, spooled_runs};
 use crate::store::loose_file::{self, LooseFile};
 use crate::types::TopicIdPartition;
 
@@ -59,6 +60,11 @@ impl Stored {
                 let read = if is_segment(&path) { this.add_segment(&path) } else { this.add_record_file(&path) };
                 this.losses.extend(read.err().map(|error| format!("{}: {error}", path.display())));
             }
+            // After a kill, only the spool has the newest records.
+            if let Some(spool) = spool_in(given).map(Rc::from) {
+                let read = this.add_spool(given, &spool);
+                this.losses.extend(read.err().map(|error| format!("{}: {error}", spool.display())));
+            }
         }
 
         this.partitions.retain(|_, partition| !partition.extents.is_empty());
@@ -89,6 +95,22 @@ impl Stored {
                 let is_added =
                     batch.is_some_and(|batch| partition.add(path, run.position + batch.position as u64, &batch));
                 is_damaged |= !is_added;
+            }
+        }
+        report_damage(is_damaged)
+    }
+
+    fn add_spool(&mut self, records: &Path, path: &Rc<Path>) -> io::Result<()> {
+        let file = File::open(path)?;
+        let folder = folder_of(path);
+        let mut is_damaged = false;
+        for run in spooled_runs(records)? {
+            let partition = self.partitions.entry(format!("{folder}#{}", run.local_id.0)).or_default();
+            let mut batches = vec![0; run.length_bytes];
+            file.read_exact_at(&mut batches, run.position)?;
+            for batch in Batches::new(&batches) {
+                is_damaged |=
+                    !batch.is_ok_and(|batch| partition.add(path, run.position + batch.position as u64, &batch));
             }
         }
         report_damage(is_damaged)
