@@ -26,6 +26,7 @@ use super::walk::Walk;
 use super::{Progress, RecordsError, at, damaged, parent, sync_names, write_note};
 use crate::cluster::MetadataImage;
 use crate::config::kafka_folder::is_home;
+use crate::log::compaction::CLEAN_END;
 use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
 use crate::log::patch::MENDED;
@@ -392,7 +393,7 @@ impl Back<'_> {
         let layout = self.layout;
         let key = (log.topic.clone(), log.partition);
         let folder = directory.stage.target.join(&origin.folder);
-        directory.clean_ends.insert(key.clone(), origin.clean_end);
+        directory.clean_ends.insert(key.clone(), origin.clean_end.min(own_clean_end(replica)?));
         if replica.row.log_start_offset != log.start_offset {
             directory.log_starts.insert(key.clone(), replica.row.log_start_offset);
         }
@@ -615,6 +616,11 @@ fn common_part(replica: &Replica<'_>, end_offset: i64, dialect: Dialect) -> Resu
         epochs: epochs_of(replica)?,
         dialect,
     })
+}
+
+/// It falls when old values come back from another replica.
+fn own_clean_end(replica: &Replica<'_>) -> Result<i64, RecordsError> {
+    Ok(rows::read(replica.store, replica.row.local_id)?.number(CLEAN_END).unwrap_or(0))
 }
 
 fn was_mended(replica: &Replica<'_>) -> Result<bool, RecordsError> {

@@ -9,11 +9,13 @@ use uuid::Uuid;
 use super::listing::{file_name, names};
 use super::side_files::{CLEAN_ENDS, CLEAN_STOP, EPOCHS, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS, TOPIC_ID};
 use super::*;
+use crate::log::compaction::CLEAN_END;
 use crate::log::epochs::EpochEntry;
 use crate::log::transactions::AbortedTransaction;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::{Batches, TimestampType, stamp};
+use crate::replica::rows;
 use crate::store::disk::{DiskStore, StoreOptions};
 use crate::store::sim::Random;
 use crate::store::{Append, Durability, LocalId, ReadRequest, RecordStore, StateKind, StateRow, Write};
@@ -359,6 +361,20 @@ fn the_way_back_corrects_a_changed_topic_id_and_changed_checkpoints() {
     let log = volume.log().unwrap();
     assert_eq!((log.topic_id, log.clean_end), (Some(Uuid::max()), Some(10)));
     assert_eq!(fs::read(volume.path(HIGH_WATERMARKS)).unwrap(), b"0\n0\n");
+}
+
+/// Kafka would remove their tombstones, and keep them.
+#[test]
+fn kafka_compacts_again_where_old_values_have_come_back() {
+    let mut files = files(true);
+    files.insert(CLEAN_ENDS.into(), "0\n1\nt 0 10\n".into());
+    let volume = Volume::with(&files);
+    let store = volume.adopt();
+
+    write(&*store, Write::State { local_id: LocalId(0), state: vec![rows::row(CLEAN_END, None)] });
+    volume.go_back(store);
+
+    assert_eq!(volume.log().unwrap().clean_end, Some(0));
 }
 
 #[test]
