@@ -7,6 +7,8 @@ import json
 import os
 import pathlib
 import shutil
+import socket
+import struct
 import subprocess
 import sys
 import tempfile
@@ -153,6 +155,9 @@ def test_without_zookeeper_losses_are_refused(tmp_path: pathlib.Path) -> None:
         with site.ottla():
             assert "The way back is free" in node.adopt("--back", "--check")
             assert "may still have 1000" in node.adopt("--back", "--check", "--override", "log.retention.ms=1000", code=1)
+            content.create(site, {"_schemas": (1, {"cleanup.policy": "delete"})})
+            assert "--entity-name '_schemas' --add-config 'retention.ms=-1'" in node.adopt("--back", "--check", code=1)
+            tool(site, "topics", "--delete", "--topic", "_schemas")
             change_everything(site)
             assert committed(site, "young", commit=1) == 1
             checked = node.adopt("--back", "--check", code=1)
@@ -191,6 +196,18 @@ def test_without_zookeeper_kafkas_leader_must_be_complete(is_behind: bool, tmp_p
             if node is not first:
                 said = node.adopt("--back", code=2 if is_behind else 0)
                 assert (f"again-0 on broker {first.number}" in said) == is_behind
+
+
+def test_without_zookeeper_inherited_retention_counts(tmp_path: pathlib.Path) -> None:
+    with Site.stored("2.8-three", tmp_path) as site:
+        for node in site.nodes:
+            node.changes |= node.quorum()
+        # The stored records are old.
+        site.node.changes |= {"log.retention.ms": None, "log.initial.task.delay.ms": "3600000"}
+        with site.ottla():
+            described = ["configs", "--bootstrap-server", site.node.bootstrap, "--describe", "--all", "--broker", "1"]
+            until("the retention is inherited", lambda: " log.retention.ms=-1 " in ottla(*described))
+            assert "log.retention.ms=-1. Kafka's properties may still have 604800000" in site.node.adopt("--back", "--check", code=1)
 
 
 def test_without_zookeeper_a_new_disk_is_filled(tmp_path: pathlib.Path) -> None:
@@ -233,12 +250,13 @@ def test_reassigned_replicas_stay_where_they_are(tmp_path: pathlib.Path) -> None
 def test_retention_that_was_raised_at_the_swap_goes_back(tmp_path: pathlib.Path) -> None:
     with Site.stored("3.9", tmp_path) as site:
         with site.ottla():
-            pass
+            content.create(site, {"_schemas": (1, {"cleanup.policy": "delete", "retention.ms": "1000"})})
         assert "log.retention.ms=-1" in ottla("adopt", "--back", str(site.node.folders[0]))
 
         site.node.changes = {"log.retention.ms": "1000"}
         with (site.kafka if IS_LONG else site.ottla)():
             assert " retention.ms=-1 " in tool(site, "configs", "--describe", "--all", "--topic", "again")
+            assert " retention.ms=-1 " in tool(site, "configs", "--describe", "--topic", "_schemas")
 
 
 def test_each_node_knows_the_retention_of_the_others(tmp_path: pathlib.Path) -> None:
@@ -250,6 +268,29 @@ def test_each_node_knows_the_retention_of_the_others(tmp_path: pathlib.Path) -> 
             check = [harness.OTTLA, "adopt", "--back", "--check", str(site.node.folders[0])]
             until("their values", lambda: all(value in subprocess.run(check, capture_output=True, text=True, check=False).stdout for value in wanted))
             assert "broker 1 deletes nothing by default" in ottla(*check[1:], code=1)
+
+
+def test_a_dead_leaders_uncommitted_metadata_are_refused(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3-three", tmp_path) as site:
+        with site.ottla() as processes:
+            until("all replicas in sync", lambda: content.is_in_sync(site), 0.2)
+            leader = site.nodes[int(tool(site, "metadata-quorum", "describe", "--status").split("LeaderId:")[1].split()[0]) - 1]
+            for node, process in zip(site.nodes, processes, strict=True):
+                if node is not leader:
+                    process.kill()
+
+            # CreateTopics 2, because a client may send it to a dead node.
+            name = b"never-committed"
+            request = struct.pack(">hhihih", 19, 2, 0, 0, 1, len(name)) + name + struct.pack(">ihiii?", 1, 1, 0, 0, 1000, False)
+            with socket.create_connection(("127.0.0.1", leader.port), LIMIT_S) as connection:
+                connection.sendall(struct.pack(">i", len(request)) + request)
+                until("the entry", lambda: any(name in path.read_bytes() for path in (leader.folders[0] / HOME).glob("quorum/*.log")))
+            processes[leader.number - 1].kill()
+        assert "may not be committed" in leader.adopt("--back", code=2)
+
+        with site.ottla():
+            until("all replicas in sync", lambda: content.is_in_sync(site), 0.2)
+        leader.adopt("--back")
 
 
 def test_kafka_gets_the_retention_that_was_inherited_from_a_removed_broker(tmp_path: pathlib.Path) -> None:

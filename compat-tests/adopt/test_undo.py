@@ -14,18 +14,32 @@ from jars import brokers
 from test_back import IS_LONG, replace_disk
 from test_volumes import tool
 
+# The requests of ZooKeeper.
+CREATE, DELETE, GET_DATA = 1, 2, 4
+
 
 def wait_in_sync(site: Site) -> None:
     until("all replicas in sync", lambda: content.is_in_sync(site), 0.5)
 
 
-def isr(site: Site, topic: str) -> list[int]:
-    """As ZooKeeper has it. The two requests begin a session and read a znode."""
-    path = f"/brokers/topics/{topic}/partitions/0/state".encode()
+def sized(data: bytes) -> bytes:
+    return struct.pack(">i", len(data)) + data
+
+
+def ask_zookeeper(site: Site, operation: int, path: str, rest: bytes) -> bytes:
+    """The first request begins a session. The answer is empty if ZooKeeper does not serve yet."""
     with socket.create_connection(("127.0.0.1", site.zookeeper_port), LIMIT_S) as connection, connection.makefile("rb") as answers:
-        for request in [struct.pack(">iqiqi17x", 0, 0, 30000, 0, 16), struct.pack(">iii", 1, 4, len(path)) + path + b"\0"]:
-            connection.sendall(struct.pack(">i", len(request)) + request)
-            answer = answers.read(int.from_bytes(answers.read(4), "big"))
+        for request in [struct.pack(">iqiqi17x", 0, 0, 30000, 0, 16), struct.pack(">ii", 1, operation) + sized(path.encode()) + rest]:
+            connection.sendall(sized(request))
+            if not (answer := answers.read(int.from_bytes(answers.read(4), "big"))):
+                break
+    assert not any(answer[12:16]), answer
+    return answer
+
+
+def isr(site: Site, topic: str) -> list[int]:
+    """As ZooKeeper has it."""
+    answer = ask_zookeeper(site, GET_DATA, f"/brokers/topics/{topic}/partitions/0/state", b"\0")
     return json.loads(answer[20 : 20 + int.from_bytes(answer[16:20], "big")])["isr"]
 
 
@@ -157,6 +171,53 @@ def test_with_zookeeper_a_skipped_broker_cannot_lead(tmp_path: pathlib.Path) -> 
         else:
             site.nodes[2].adopt("--back")
         assert isr(site, "third") == [3] and isr(site, "again")
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_with_zookeeper_a_stopped_broker_hands_over_no_deleted_topic(is_first: bool, tmp_path: pathlib.Path) -> None:
+    with Site.stored("2.8-three", tmp_path) as site:
+        site.start_zookeeper()
+        for node in site.nodes:
+            node.changes = {}
+        with site.ottla() as processes:
+            work(site)
+            processes[2].stop()
+            tool(site, "topics", "--delete", "--topic", "young")
+            tool(site, "topics", "--create", "--topic", "young", "--replica-assignment", "1:2:3")
+
+        first, second = (site.nodes[2], site.node) if is_first else (site.node, site.nodes[2])
+        first.adopt("--back")
+        assert "was deleted: 3." in second.adopt("--back", code=2)
+
+        first.adopt("--keep", "ottla")
+        with site.ottla():
+            wait_in_sync(site)
+        for node in site.nodes:
+            node.adopt("--back")
+        assert not any(b"by Ottla" in path.read_bytes() for path in tmp_path.glob("data*/young-0/*.log"))
+
+
+def test_zookeeper_does_not_bring_a_changed_login_back(tmp_path: pathlib.Path) -> None:
+    key, path = "listener.name.users.plain.sasl.jaas.config", "/config/brokers/1001"
+    login = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_ann="ann-secret"'
+    with Site.stored("1.1", tmp_path) as site:
+        site.start_zookeeper()
+        open_to_all = struct.pack(">ii", 1, 31) + sized(b"world") + sized(b"anyone")
+        stored = sized(json.dumps({"version": 1, "config": {key: "encrypted"}}).encode())
+        until("ZooKeeper serves", lambda: ask_zookeeper(site, CREATE, path, stored + open_to_all + bytes(4)))
+
+        site.node.changes = {key: f'{login} user_bob="bob-secret";'}
+        with site.ottla():
+            assert "The way back is free" in site.node.adopt("--back", "--check")
+        site.node.changes = {key: f"{login};"}
+        with site.ottla():
+            pass
+
+        # The command need not have the new value.
+        site.node.changes = {}
+        assert f"may let removed users in: {key}." in site.node.adopt("--back", code=2)
+        assert ask_zookeeper(site, DELETE, path, struct.pack(">i", -1))
+        site.node.adopt("--back")
 
 
 def test_kafka_cannot_start_on_a_skipped_node_that_was_behind(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:

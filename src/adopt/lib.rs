@@ -19,6 +19,7 @@ pub mod histories;
 mod kraft;
 pub mod meeting;
 mod metadata;
+mod overrides;
 mod plan;
 #[cfg(test)]
 mod reader_tests;

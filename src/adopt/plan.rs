@@ -43,7 +43,7 @@ pub(super) struct Plan {
     ancestry: Ancestry,
     /// With the home of each log directory.
     pub(super) surveys: Vec<(PathBuf, Survey)>,
-    needed_settings: BTreeMap<String, Option<String>>,
+    pub needed_settings: BTreeMap<String, Option<String>>,
     /// What is not taken over as it is.
     pub(super) notes: Vec<String>,
     /// Why no configuration can adopt these folders.

@@ -11,7 +11,7 @@ use super::folder::{
 use super::guards::{self, Guards};
 use super::histories::{self, BRING_BACK, Ends, HALF_BACK};
 use super::records::side_files::CLEAN_STOP;
-use super::{AdoptError, Plan, borrowed, defaults, failed, now_ms, progress, records, refuse};
+use super::{AdoptError, Plan, borrowed, defaults, failed, now_ms, overrides, progress, records, refuse};
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
@@ -108,6 +108,7 @@ impl Adopted {
                 .map_err(failed)?;
             folder.keep_inheritance(&inheritance)?;
             defaults::note(folder, &plan.metadata)?;
+            overrides::note_swap(folder, config, plan.needed_settings.keys())?;
         }
         let progress = progress("adopting Kafka's records", log);
         for (home, survey) in &plan.surveys {

@@ -2,6 +2,7 @@
 
 use super::ancestry::{Ancestry, MIN_IN_SYNC, MetadataStore};
 use crate::cluster::decide::features::METADATA_VERSION;
+use crate::cluster::decide::schemas::is_only_compacted;
 use crate::cluster::metadata::record::Replicas;
 use crate::cluster::{ConfigResource, MetadataImage, PartitionState, ResourceKind};
 use crate::config::dynamic::key_of;
@@ -10,6 +11,7 @@ use crate::metadata::{Metadata, Partition, Topic, no_credentials};
 use crate::records::Dialect;
 use crate::security::acl::{Acl, Operation, PatternType, ResourceType};
 use crate::security::delegation_token::DelegationToken;
+use crate::types::topic_name::SCHEMAS_TOPIC;
 use crate::types::{BrokerId, TopicIdPartition};
 use crate::{settings, some_of};
 
@@ -50,6 +52,17 @@ pub(super) fn of_image(image: &MetadataImage) -> Metadata {
     }
     metadata.acls = image.acls().iter().cloned().collect();
     metadata
+}
+
+/// Ottla keeps retention away from the schemas without a stored setting (`node/follow.rs`). Kafka needs one.
+pub(super) fn keep_schemas(metadata: &mut Metadata, image: &MetadataImage) {
+    let resource = ConfigResource::topic(SCHEMAS_TOPIC);
+    if image.topic(SCHEMAS_TOPIC).is_none() || image.configs(&resource).is_some_and(|own| is_only_compacted(own)) {
+        return;
+    }
+
+    let unlimited = ["retention.ms", "retention.bytes"].map(|key| (key.to_owned(), "-1".to_owned()));
+    metadata.configs.entry(resource).or_default().extend(unlimited);
 }
 
 /// The leader comes first in its ISR.

@@ -21,11 +21,13 @@ use crate::records::{Expected, KafkasFiles, Layout};
 use crate::types::topic_name::GROUP_METADATA_TOPIC;
 use crate::types::{BrokerId, TopicIdPartition};
 use crate::zookeeper::write::Ensemble;
-use crate::{AdoptError, histories, kraft, refuse, some_of, zookeeper};
+use crate::{AdoptError, histories, kraft, overrides, refuse, settings, some_of, zookeeper};
 
 const REACH_ZOOKEEPER: &str = "Let Kafka's ZooKeeper run, with its own image, where this command reaches it. Then run `ottla adopt --back --override zookeeper.connect=HOST:PORT` with the same arguments. That also works if other nodes have gone back already";
 
 const DIVERGED: &str = "Kafka has run since the swap, and what it has written does not fit Ottla's history. Its partitions move to replaced/ in Ottla's folder, and it gets all of Ottla's anew. Copy the records that you need from Kafka first";
+
+const OVERRULED: &str = "this controller has crashed with metadata that may not be committed. In Kafka they could replace what the other controllers have decided since. Start Ottla on all nodes, wait until all replicas are in sync, and stop it. If the others are lost for good, add --force";
 
 /// How the metadata get to Kafka.
 pub(super) enum Route {
@@ -62,7 +64,13 @@ impl Plan {
 
         let mut metadata = export::of_image(&image);
         let notes = export::fit(&mut metadata, kafkas.as_ref().unwrap_or(&Metadata::default()), &ancestry);
+        if config.registry_enable || image.brokers().count() > 1 {
+            export::keep_schemas(&mut metadata, &image);
+        }
         let mut obstacles = Vec::from_iter(raised_features(node, &ancestry, &image)?);
+        if view.may_be_overruled && !matches!(route, Route::Closed(_)) {
+            obstacles.push(OVERRULED.to_owned());
+        }
         obstacles.extend(without_candidate(&metadata));
         obstacles.extend(unlocated_losses(&metadata, &image));
         obstacles.extend(view.informed.objection(node_id));
@@ -112,6 +120,7 @@ impl Plan {
             (_, kafkas) => plan.carry_metadata(kafkas.as_ref(), node_id),
         }
         plan.carry_retention(&retention, node.is_alone(Some(&view.image))?);
+        plan.judge_overrides(overrides::changed(config, &node.adopted)?, node_id);
 
         if matches!(plan.route, Route::KRaft(_)) {
             plan.obstacles.extend(unguarded_leaders(&plan, node_id));
@@ -133,6 +142,42 @@ impl Plan {
         if !is_sure {
             self.notes.push(retention.warning());
             self.obstacles.extend(retention.obstacles(&self.image));
+        }
+    }
+
+    /// `changed` are the keys whose values in Ottla's properties are not those from the swap.
+    fn judge_overrides(&mut self, mut changed: BTreeSet<String>, node_id: BrokerId) {
+        let uses_zookeeper = !matches!(self.route, Route::KRaft(_));
+        let mut kafkas = Metadata { configs: self.metadata.configs.clone(), ..Metadata::default() };
+        let stored = settings::translate(&mut kafkas, node_id, uses_zookeeper).needed;
+        if self.layout.has_our_metadata {
+            changed.retain(|key| stored.contains_key(key));
+        }
+
+        let command = |keys: Vec<&str>| {
+            let at = if uses_zookeeper { "--zookeeper HOST:PORT" } else { "--bootstrap-server BROKER" };
+            format!(
+                "`kafka-configs {at} --alter --entity-type brokers --entity-name {node_id} --delete-config {}` (or with --entity-default)",
+                keys.join(",")
+            )
+        };
+        if !changed.is_empty() {
+            let when = match self.route {
+                Route::ZooKeeper(_) => "Then repeat this command",
+                Route::Closed(_) => "Then add --force",
+                Route::KRaft(_) => "That needs a running Kafka, so add --force, and keep clients away until then",
+            };
+            self.obstacles.push(format!(
+                "these properties have changed since the swap, but Kafka has stored their old values, which count more and may let removed users in: {}. Write the new values into Kafka's properties, and remove the stored ones: {}. {when}",
+                some_of(&changed),
+                command(changed.iter().map(String::as_str).collect())
+            ));
+        } else if !stored.is_empty() {
+            // No change is known on a new disk, or if an older Ottla has adopted the folders.
+            self.notes.push(format!(
+                "Kafka has stored security settings that override its properties. If you have changed these there since the swap, for example to remove a user, remove the stored ones: {}",
+                command(stored.keys().map(String::as_str).collect())
+            ));
         }
     }
 

@@ -19,6 +19,10 @@ const POLICY: &str = "cleanup.policy";
 /// The keys of a topic that say which records it keeps.
 const KEYS: [&str; 5] = [POLICY, "retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"];
 
+/// Kafka's defaults that give way to another broker's longer time (`node/inherited_retention.rs`).
+const YIELDING_DEFAULTS: [(&str, &str); 3] =
+    [("retention.ms", "604800000"), ("delete.retention.ms", "86400000"), ("min.compaction.lag.ms", "0")];
+
 type Values = BTreeMap<String, String>;
 
 /// The defaults for topics at two starts of this broker. The first may have had Kafka's properties.
@@ -110,7 +114,8 @@ impl Retention {
             ours.insert(node_id, last);
         }
 
-        let of_others = static_retention::of_others(image, node_id).filter(|_| static_retention::are_current(image));
+        // Brokers inherit also before an upgrade is finalised.
+        let of_others = static_retention::of_others(image, node_id);
         let others = of_others.map(serde_json::from_str).collect::<Result<_, _>>().map_err(failed)?;
         Ok(Self { node_id, ours, kafkas, others, is_shared })
     }
@@ -177,10 +182,24 @@ impl Retention {
         ))
     }
 
+    /// This broker's defaults, with those that it has inherited.
+    fn effective(&self) -> Values {
+        let mut values = self.ours.get(&self.node_id).cloned().unwrap_or_default();
+        for (key, default) in YIELDING_DEFAULTS {
+            let Some(own) = values.get_mut(key).filter(|own| *own == default) else { continue };
+            for other in self.others.iter().filter_map(|values| values.get(key)) {
+                if keeps_less(key, own, other) {
+                    own.clone_from(other);
+                }
+            }
+        }
+        values
+    }
+
     /// For a Kafka that may not get the values.
     pub(super) fn warning(&self) -> String {
-        let own = self.ours.get(&self.node_id).into_iter().flatten();
-        let values: String = own.map(|(key, value)| format!(" {}={value}", broker_key(key))).collect();
+        let values: String =
+            self.effective().iter().map(|(key, value)| format!(" {}={value}", broker_key(key))).collect();
         format!(
             "Kafka deletes records by its own properties. Before you start it, give it the retention of Ottla's brokers.{values}"
         )
@@ -193,14 +212,14 @@ impl Retention {
             |name: &str| owners.iter().filter_map(|owner| image.configs(owner)).any(|all| all.contains_key(name));
 
         let mut found = Vec::new();
-        for (key, ours) in self.ours.get(&self.node_id).into_iter().flatten() {
+        for (key, ours) in &self.effective() {
             let name = broker_key(key);
             let mut possible = self.kafkas.iter().filter_map(|values| values.get(key));
             if !is_stored(name)
                 && let Some(kafkas) = possible.find(|kafkas| keeps_less(key, kafkas, ours))
             {
                 found.push(format!(
-                    "Ottla's properties have {name}={ours}. Kafka's may still have {kafkas}, and then it deletes records. Write the value into Kafka's properties, and add --force"
+                    "Ottla goes by {name}={ours}. Kafka's properties may still have {kafkas}, and then it deletes records. Write the value into Kafka's properties, and add --force"
                 ));
             }
         }
@@ -220,6 +239,25 @@ fn keeps_less(key: &str, kafkas: &str, ours: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_kafkas_default_gives_way_to_another_brokers_retention() {
+        let objects = |own_ms: &str, other_ms: &str| {
+            let values = |ms: &str| Values::from([("retention.ms".to_owned(), ms.to_owned())]);
+            let retention = Retention {
+                node_id: 1,
+                ours: [(1, values(own_ms))].into(),
+                kafkas: vec![values(own_ms)],
+                others: vec![values(other_ms)],
+                is_shared: true,
+            };
+            !retention.obstacles(&MetadataImage::default()).is_empty()
+        };
+
+        assert!(objects("604800000", "-1"));
+        assert!(!objects("604800000", "1000"));
+        assert!(!objects("1000", "-1"));
+    }
 
     #[test]
     fn a_lower_limit_or_a_further_policy_keeps_less() {

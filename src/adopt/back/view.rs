@@ -8,23 +8,25 @@ use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::fs::{self, File};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::informed::Informed;
 use super::safeguard::Safeguard;
 use super::{defects, retention};
-use crate::cluster::quorum::storage::DiskQuorumStore;
+use crate::cluster::metadata::format::decode;
+use crate::cluster::quorum::raft::LogId;
+use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumSlot, QuorumStorage};
 use crate::cluster::{Backup, Cluster, Delta, MetadataImage, PartitionState};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::is_home;
-use crate::config::meta_properties::QUORUM;
+use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, QUORUM, STOPPED};
 use crate::folder::Folder;
 use crate::replica::ReplicaManager;
 use crate::store::Health;
 use crate::types::{BrokerId, TopicIdPartition};
-use crate::{AdoptError, failed, records, refuse};
+use crate::{AdoptError, failed, overrides, records, refuse};
 
 const VIEW: &str = "view.json";
 const QUESTION: &str = "question.json";
@@ -72,13 +74,21 @@ pub(super) struct View {
     pub behind: BTreeSet<Replica>,
     pub voters: BTreeSet<BrokerId>,
     pub informed: Informed,
+    /// Whether the image has entries that the other voters may have replaced after this one crashed.
+    pub may_be_overruled: bool,
 }
 
 impl View {
     fn of(note: &Note) -> Result<Self, AdoptError> {
         let image = MetadataImage::from_bytes(&STANDARD.decode(&note.image).map_err(failed)?).map_err(failed)?;
         let informed = Informed::new(image.clone(), note.informed.clone());
-        Ok(Self { image: Arc::new(image), behind: note.behind.clone(), voters: note.voters.clone(), informed })
+        Ok(Self {
+            image: Arc::new(image),
+            behind: note.behind.clone(),
+            voters: note.voters.clone(),
+            informed,
+            may_be_overruled: false,
+        })
     }
 
     /// Of a node that does not run. `None` only if it is forced, and nothing is readable.
@@ -87,7 +97,7 @@ impl View {
         let has_stopped = note.as_ref().is_some_and(|note| note.has_stopped);
         let noted = note.as_ref().map(Self::of).transpose()?;
 
-        let stored = match stored_view(folders) {
+        let stored = match stored_view(folders, note.as_ref()) {
             Err(error) if !is_forced => {
                 return refuse(format!(
                     "cannot read Ottla's metadata, so it is unknown what Kafka would lose: {error}. Start Ottla, which says how to repair them. To go back with what this node has noted, add --force"
@@ -137,7 +147,7 @@ impl View {
     }
 }
 
-fn stored_view(folders: &[Folder]) -> Result<Option<View>, AdoptError> {
+fn stored_view(folders: &[Folder], note: Option<&Note>) -> Result<Option<View>, AdoptError> {
     let Some(path) = folders.iter().map(|folder| folder.home.join(QUORUM)).find(|path| path.exists()) else {
         return Ok(None);
     };
@@ -148,11 +158,34 @@ fn stored_view(folders: &[Folder]) -> Result<Option<View>, AdoptError> {
 
     let store = DiskQuorumStore::open(&path).map_err(failed)?;
     let backup = Backup::read(&store).map_err(failed)?;
-    let voters = backup.voters().into_keys().collect();
-    let mut view =
-        View { behind: out_of_sync(&backup.image), image: backup.image, voters, informed: Informed::default() };
+    let voters: BTreeSet<_> = backup.voters().into_keys().collect();
+    let may_be_overruled = voters.len() > 1 && has_crashed(folders, note) && has_uncommitted_entries(&store)?;
+    let mut view = View {
+        behind: out_of_sync(&backup.image),
+        image: backup.image,
+        voters,
+        informed: Informed::default(),
+        may_be_overruled,
+    };
     view.informed.follow(&view.image);
     Ok((!view.image.cluster_id().is_empty()).then_some(view))
+}
+
+/// Ottla 0.2 writes no note, but it marks its clean stop in the log directories. Only brokers mark their start there.
+fn has_crashed(folders: &[Folder], note: Option<&Note>) -> bool {
+    let mut of_broker = folders.iter().filter(|folder| folder.home.join(LAST_REGISTRATION).exists());
+    let last_run = of_broker.find_map(|folder| fs::read_to_string(folder.home.join(LAST_RUN)).ok());
+    let has_noted_stop = note.is_some_and(|note| note.has_stopped);
+    !has_noted_stop && last_run.map_or(note.is_some(), |text| text.trim() != STOPPED)
+}
+
+fn has_uncommitted_entries(store: &DiskQuorumStore) -> Result<bool, AdoptError> {
+    let committed: Option<LogId> = match store.slot(QuorumSlot::Committed).map_err(failed)? {
+        Some(bytes) => decode("the last committed entry", &bytes).map_err(failed)?,
+        None => None,
+    };
+    let last_index = store.last_entry().map_err(failed)?.map(|(index, _)| index);
+    Ok(last_index > committed.map(|entry| entry.index))
 }
 
 fn is_complete(state: &PartitionState, broker: BrokerId) -> bool {
@@ -299,7 +332,11 @@ impl Witness {
             self.locks.lock().extend(self.folder.try_lock()?);
             self.folder.raise_barrier_on_new_disk()?;
         }
-        retention::note(&self.config)
+        self.note_properties()
+    }
+
+    fn note_properties(&self) -> Result<(), AdoptError> {
+        retention::note(&self.config).and(overrides::note_changes(&self.config))
     }
 
     /// `serving` is from before the node began to stop, which takes its replicas out of the ISR.
@@ -309,7 +346,7 @@ impl Witness {
         }
         let guarded = self.guard_old_records();
         self.write(&Note { has_stopped: true, ..self.note(serving, &self.cluster.image())? })?;
-        retention::note(&self.config).and(guarded)
+        self.note_properties().and(guarded)
     }
 
     /// There is no way back any more.

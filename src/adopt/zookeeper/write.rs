@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -25,10 +25,12 @@ use crate::metadata::{Metadata, Topic, derived_id};
 use crate::security::acl::PatternType;
 use crate::types::BrokerId;
 use crate::types::id::uuid_text;
-use crate::{AdoptError, Say};
+use crate::{AdoptError, Say, some_of};
 
 const MARK: &str = "/ottla-back";
 const LOCK: &str = "/ottla-back-lock";
+/// A child for each node that has gone back, with the ids of the topics of its replicas.
+const HANDED_OVER: &str = "/ottla-back-topics";
 const BROKERS: &str = "/brokers/ids";
 const CONTROLLER_EPOCH: &str = "/controller_epoch";
 const REASSIGNMENTS: &str = "/admin/reassign_partitions";
@@ -69,11 +71,19 @@ pub(crate) struct Author<'a> {
     pub adoption_id: Option<String>,
     pub image: &'a MetadataImage,
     pub if_kafka_ran: IfKafkaRan,
+    pub is_forced: bool,
 }
 
 impl Author<'_> {
     fn epoch_of(&self, id: BrokerId) -> Option<i64> {
         self.image.broker(id).map(|broker| broker.epoch)
+    }
+
+    /// The ids of the topics of which this node has a replica.
+    fn own_topics(&self) -> BTreeSet<String> {
+        let own =
+            self.image.topics().filter(|topic| topic.partitions.iter().any(|one| one.replicas.contains(&self.node_id)));
+        own.map(|topic| uuid_text(topic.id)).collect()
     }
 }
 
@@ -107,6 +117,19 @@ impl Ensemble {
         let session = self.open().map_err(|error| self.refusal(error.into()))?;
         let mut update = Update { ensemble: self, session, author, mark: Mark::default(), is_newest: false };
         update.wait(say).map_err(|what| self.refusal(what))?;
+
+        let outdated = some_of(update.brokers_with_deleted_topics().map_err(|what| self.refusal(what))?);
+        if !outdated.is_empty() {
+            let danger = format!(
+                "these brokers have stopped before a topic of theirs was deleted: {outdated}. Kafka would take its records for those of a new topic with that name"
+            );
+            if !update.author.is_forced {
+                return Err(AdoptError::Refused(format!(
+                    "{danger}. Run `ottla adopt --keep ottla` on the nodes that have gone back. Start Ottla on all nodes, wait until all replicas are in sync, and stop it. Or add --force, and remove the folders of the deleted topics on these brokers before you start Kafka. If `--back` was interrupted on another node, repeat it there first"
+                )));
+            }
+            say(&format!("WARNING: {danger}. Remove the folders of the deleted topics there before you start Kafka"));
+        }
         Ok(update)
     }
 
@@ -190,6 +213,29 @@ impl Update<'_> {
         Ok(())
     }
 
+    /// Kafka gets folders without their topic's id. Of two nodes that disagree, the one that goes back later notices it.
+    fn brokers_with_deleted_topics(&mut self) -> Result<Vec<BrokerId>, Fault> {
+        if self.mark.offset > self.author.image.offset() {
+            let newer = nodes::read(&self.session.tree()?)?;
+            let known = newer.topics.values().map(|topic| uuid_text(topic.id)).collect();
+            return Ok(Vec::from_iter((!self.author.own_topics().is_subset(&known)).then_some(self.author.node_id)));
+        }
+
+        let known = self.author.image.topics().map(|topic| uuid_text(topic.id)).collect();
+        let mut outdated = Vec::new();
+        for (&id, &epoch) in &self.mark.gone_back {
+            // With another epoch, the broker has rejoined Ottla since, and will go back again.
+            if id == self.author.node_id || epoch != self.author.epoch_of(id) {
+                continue;
+            }
+            let Some(data) = self.session.data(&format!("{HANDED_OVER}/{id}"))? else { continue };
+            if !serde_json::from_slice::<BTreeSet<String>>(&data)?.is_subset(&known) {
+                outdated.push(id);
+            }
+        }
+        Ok(outdated)
+    }
+
     /// After a failure, the same call completes it.
     pub(crate) fn write(mut self, metadata: &Metadata, say: Say) -> Result<(), AdoptError> {
         self.write_all(metadata, say).map_err(|what| self.ensemble.refusal(what))
@@ -216,6 +262,7 @@ impl Update<'_> {
         // Another node may have written since the plan was made.
         let old = nodes::read(&self.session.tree()?)?;
 
+        self.put(&format!("{HANDED_OVER}/{}", self.author.node_id), &json!(self.author.own_topics()))?;
         self.mark.gone_back.insert(self.author.node_id, self.author.epoch_of(self.author.node_id));
         let mark = serde_json::to_value(&self.mark)?;
         self.put(MARK, &mark)?;
