@@ -1,8 +1,8 @@
 //! The default data folder: for users by the XDG base directory specification, for containers the volume of the image.
 
 use super::mounts::Mounts;
-use crate::config::kafka_folder::{HOME, KafkaIdentity, home_of};
-use crate::config::{ConfigError, ContainerImage, Origin, Settings, meta_properties};
+use crate::config::kafka_folder::{HOME, KafkaIdentity, configured, home_of, is_of_kafka};
+use crate::config::{BrokerConfig, ConfigError, ContainerImage, Origin, Settings, meta_properties};
 use rustix::fs::{Access, access};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -20,10 +20,15 @@ const PLACES: [&str; 6] = [
     "/var/lib/kafka/kafka-logs",
 ];
 
+/// Where Kafka keeps its data if its properties file names no folder.
+pub(super) const KAFKAS_DEFAULT: &str = "/tmp/kafka-logs";
+/// The unit in `deploy/systemd`.
+const UNIT: &str = "ottla.service";
+
 /// Who looks for the folder.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum User {
-    /// A folder in which a broker runs cannot be its own.
+    /// A folder in which a broker runs is not its own, unless the id is the same.
     NewBroker,
     AnyCommand,
 }
@@ -36,12 +41,21 @@ pub(super) fn is_named(settings: &Settings) -> bool {
     let Some(given) = settings.get("log.dir").filter(|_| !settings.contains("log.dirs")) else {
         return settings.contains("log.dirs");
     };
-    let image = settings.container_image().filter(|image| *image != ContainerImage::Apache);
+    let image = settings.container_image();
     let (Some(image), Some(Origin::Environment(variable))) = (image, settings.origin("log.dir")) else { return true };
 
     let mounts = Mounts::of_this_process();
-    let usual = in_volume(image, &mounts, &host_name(), is_writable);
-    let is_hidden = is_hidden_by(given, &usual, &mounts);
+    let host_name = host_name();
+    let usual = in_volume(image, &mounts, &host_name, is_writable);
+    // Also under Apache's rules, because cp-kafka in KRaft mode has the same variables.
+    let earlier = used_before(settings, &host_name, User::AnyCommand);
+    if let Some(earlier) = earlier.filter(|earlier| leaves_behind(given, earlier, own_id(settings))) {
+        let earlier = earlier.display();
+        eprintln!("ottla: {variable} is ignored, because {earlier} has records. Set log.dirs to use {given}");
+        return false;
+    }
+
+    let is_hidden = image != ContainerImage::Apache && is_hidden_by(given, &usual, &mounts);
     if is_hidden {
         eprintln!("ottla: {variable} is ignored, as in the {} image. Set log.dirs to use {given}", image.name());
     } else if mounts.keeps(&usual) && !given.split(',').any(|folder| mounts.keeps(folder.trim())) {
@@ -51,6 +65,12 @@ pub(super) fn is_named(settings: &Settings) -> bool {
         );
     }
     !is_hidden
+}
+
+/// Whether the broker would start empty in the folders that `log.dir` gives, although `earlier` has its records.
+fn leaves_behind(given: &str, earlier: &Path, own_id: Option<i32>) -> bool {
+    let is_unused = given.split(',').all(|folder| any_last_use(Path::new(folder.trim())).is_none());
+    is_unused && has_id(earlier, own_id) != Some(false)
 }
 
 /// Whether the image's usual folder is a better place for the records than those that `log.dir` gives.
@@ -103,6 +123,65 @@ pub(super) fn set_for(image: ContainerImage, settings: &mut Settings, user: User
     Ok(())
 }
 
+/// Warns of folders whose records will not last, before a broker starts.
+///
+/// # Errors
+/// If a new broker would lose its records at each stop.
+pub(super) fn check_lasts(config: &BrokerConfig) -> Result<(), ConfigError> {
+    let mut homes = config.log_dirs();
+    homes.push(config.metadata_log_dir());
+    let mut folders: Vec<&Path> = homes.iter().map(|home| configured(home)).collect();
+    folders.sort_unstable();
+    folders.dedup();
+
+    for warning in mount_warnings(&folders, &Mounts::of_this_process())? {
+        eprintln!("ottla: {warning}");
+    }
+    Ok(())
+}
+
+fn mount_warnings(folders: &[&Path], mounts: &Mounts) -> Result<Vec<String>, ConfigError> {
+    let is_new = folders.iter().all(|folder| any_last_use(folder).is_none());
+    let mut warnings = Vec::new();
+    for folder in folders {
+        let path = folder.display();
+        if let Some(unit) = mounts.private_to(folder) {
+            let problem = format!(
+                "systemd deletes {path} whenever {unit} stops, because that unit has a private /tmp and /var/tmp. \
+                 Name a folder that lasts in log.dirs and metadata.log.dir, such as /var/lib/ottla/data"
+            );
+            // Another unit may be a CI runner, whose tests want a temporary broker.
+            if is_new && unit == UNIT {
+                return Err(ConfigError::Relation(problem));
+            }
+            warnings.push(problem);
+        }
+        // No refusal: apache/kafka and cp-kafka declare the same volume, and nobody can see whether it hides records.
+        if let Some(point) = mounts.hiding_volume(folder).map(Path::display) {
+            warnings.push(format!(
+                "{path} is in an anonymous volume of the image, which hides what your volume has at {point}. \
+                 A new container may start empty. Mount a volume or folder at {point} itself, and copy the records there"
+            ));
+        }
+    }
+    Ok(warnings)
+}
+
+/// A warning if Ottla begins its default folder, while Kafka with the same properties file would find records in `kafkas`.
+///
+/// No refusal: the records may be left from another broker, and test scripts must go on working.
+pub(super) fn default_warning(settings: &Settings, kafkas: &Path) -> Option<String> {
+    let folder = settings.get("log.dirs").filter(|_| matches!(settings.origin("log.dirs"), Some(Origin::Ottla)))?;
+    let is_left_behind = any_last_use(Path::new(folder)).is_none() && is_of_kafka(kafkas);
+    let kafkas = kafkas.display();
+    is_left_behind.then(|| {
+        format!(
+            "log.dirs is not set, so this broker starts empty in {folder}. Kafka's default folder {kafkas} has records. \
+             To serve them, set log.dirs={kafkas}"
+        )
+    })
+}
+
 fn is_writable(folder: &Path) -> bool {
     folder.ancestors().find(|path| path.exists()).is_some_and(|path| access(path, Access::WRITE_OK).is_ok())
 }
@@ -120,16 +199,33 @@ pub(super) fn left_by_kafka() -> Option<PathBuf> {
 
 /// The folder that this broker has used last, as Kafka or as Ottla.
 fn used_before(settings: &Settings, host_name: &str, user: User) -> Option<PathBuf> {
-    let own_id = settings.get("node.id").or(settings.get("broker.id")).and_then(|id| id.trim().parse::<i32>().ok());
     // Several brokers can share wurstmeister's volume.
     let is_of_other_broker = |folder: &PathBuf| {
-        let has_other_id = KafkaIdentity::read(folder).is_ok_and(|found| own_id.is_some_and(|id| id != found.node_id));
-        let is_locked = || std::fs::File::open(home_of(folder).join("LOCK")).is_ok_and(|file| file.try_lock().is_err());
         let is_of_other_host = folder.starts_with("/kafka") && *folder != of_host(host_name);
-        is_of_other_host && (has_other_id || (user == User::NewBroker && is_locked()))
+        is_of_other_host && is_taken(folder, own_id(settings), user)
     };
     let own = existing_places().filter(|folder| !is_of_other_broker(folder));
     own.filter_map(|folder| Some((any_last_use(&folder)?, folder))).max().map(|(_, folder)| folder)
+}
+
+/// Whether the folder is another broker's.
+fn is_taken(folder: &Path, own_id: Option<i32>, user: User) -> bool {
+    let is_locked = || std::fs::File::open(home_of(folder).join("LOCK")).is_ok_and(|file| file.try_lock().is_err());
+    match has_id(folder, own_id) {
+        // With the same id, this broker's previous container holds the lock. The store refuses to start until that has ended.
+        Some(is_same) => !is_same,
+        None => user == User::NewBroker && is_locked(),
+    }
+}
+
+/// `None` if the settings have no id. Kafka's -1 asks for a generated one.
+fn own_id(settings: &Settings) -> Option<i32> {
+    ["node.id", "broker.id"].into_iter().filter_map(|key| settings.get(key)?.trim().parse().ok()).find(|id| *id >= 0)
+}
+
+/// `None` if one of the two ids is unknown.
+fn has_id(folder: &Path, id: Option<i32>) -> Option<bool> {
+    Some(id? == KafkaIdentity::read(folder).ok()?.node_id)
 }
 
 /// `None` if neither Kafka nor Ottla has run in the folder.
@@ -220,6 +316,89 @@ mod tests {
         assert!(is_hidden(&[&given, &usual]));
         fill(&given);
         assert!(!is_hidden(&[&usual]), "an earlier version has stored records there");
+    }
+
+    fn folder_of_node(id: i32) -> tempfile::TempDir {
+        let folder = tempfile::tempdir().unwrap();
+        let identity = format!("version=1\ncluster.id=c\nnode.id={id}\n");
+        std::fs::write(folder.path().join(meta_properties::FILE), identity).unwrap();
+        std::fs::write(folder.path().join(meta_properties::OWN), "").unwrap();
+        folder
+    }
+
+    #[test]
+    fn only_a_new_broker_in_the_private_tmp_of_ottlas_unit_is_refused() {
+        let root = tempfile::tempdir().unwrap();
+        let new = root.path().join("logs");
+        let used = folder_of_node(1);
+        let warnings = |folders: &[&Path], unit: &str| {
+            let point = root.path().display();
+            let line = format!("3 1 8:1 /tmp/systemd-private-0a1b-{unit}-Xy12Zq/tmp {point} rw - ext4 /dev/a rw");
+            mount_warnings(folders, &Mounts::parse(&line)).ok().map(|warnings| warnings.len())
+        };
+
+        assert_eq!(warnings(&[&new], UNIT), None);
+        assert_eq!(warnings(&[&new], "ci-runner.service"), Some(1));
+        assert_eq!(warnings(&[used.path(), &new], UNIT), Some(1));
+        assert_eq!(warnings(&[Path::new("/var/lib/ottla/data")], UNIT), Some(0));
+    }
+
+    #[test]
+    fn an_anonymous_volume_that_hides_the_users_gets_a_warning() {
+        let warnings = |volumes: &[&str]| mount_warnings(&[Path::new(VOLUME)], &Mounts::with(volumes)).unwrap().len();
+        assert_eq!(warnings(&["/var/lib/kafka"]), 1);
+        assert_eq!(warnings(&["/var/lib/kafka", VOLUME]), 0);
+        assert_eq!(warnings(&[]), 0);
+    }
+
+    #[test]
+    fn an_unused_log_dir_gives_way_to_this_brokers_records() {
+        let earlier = folder_of_node(1);
+        let used = folder_of_node(1);
+        let unused = used.path().join("logs");
+        let gives_way = |given: &Path, id| leaves_behind(given.to_str().unwrap(), earlier.path(), id);
+
+        assert!(gives_way(&unused, None) && gives_way(&unused, Some(1)));
+        assert!(!gives_way(&unused, Some(2)));
+        assert!(!gives_way(used.path(), Some(1)));
+    }
+
+    #[test]
+    fn a_locked_folder_with_the_same_id_is_not_abandoned() {
+        let folder = folder_of_node(1);
+        let taken = |user| [Some(1), Some(2), None].map(|id| is_taken(folder.path(), id, user));
+        assert_eq!(taken(User::NewBroker), [false, true, false]);
+
+        let lock = std::fs::File::create(folder.path().join("LOCK")).unwrap();
+        lock.try_lock().unwrap();
+        assert_eq!(taken(User::NewBroker), [false, true, true]);
+        assert_eq!(taken(User::AnyCommand), [false, true, false]);
+    }
+
+    #[test]
+    fn an_id_of_minus_one_is_no_id() {
+        let mut settings = Settings::default();
+        settings.set("broker.id", "-1", Origin::Override);
+        assert_eq!(own_id(&settings), None);
+        settings.set("broker.id", "0", Origin::Override);
+        assert_eq!(own_id(&settings), Some(0));
+    }
+
+    #[test]
+    fn a_new_default_folder_beside_kafkas_records_gets_a_warning() {
+        let kafkas = tempfile::tempdir().unwrap();
+        let used = folder_of_node(1);
+        let new = used.path().join("new");
+        let warns = |folder: &Path, origin| {
+            let mut settings = Settings::default();
+            settings.set("log.dirs", folder.to_string_lossy(), origin);
+            default_warning(&settings, kafkas.path()).is_some()
+        };
+
+        assert!(!warns(&new, Origin::Ottla));
+        std::fs::write(kafkas.path().join("replication-offset-checkpoint"), "").unwrap();
+        assert!(warns(&new, Origin::Ottla));
+        assert!(!warns(&new, Origin::Override) && !warns(used.path(), Origin::Ottla));
     }
 
     #[test]

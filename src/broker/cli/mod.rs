@@ -263,6 +263,9 @@ fn serve_with<E: Display>(
     if let Err(error) = secure::check_not_forgotten(&config) {
         return refused(error);
     }
+    if let Err(error) = data_folder::check_lasts(&config) {
+        return refused(error);
+    }
     for notice in config.notices() {
         eprintln!("ottla: {notice}");
     }
@@ -394,7 +397,11 @@ fn configuration_of(
     switches: Switches,
 ) -> Result<BrokerConfig, ConfigError> {
     let wanted = switches.or_variables(&environment)?;
+    let has_file = file.is_some();
     let mut settings = settings_of(file, environment, overrides)?;
+    if has_file && let Some(warning) = data_folder::default_warning(&settings, Path::new(data_folder::KAFKAS_DEFAULT)) {
+        eprintln!("ottla: {warning}");
+    }
 
     let clustering = Clustering::prepare(&mut settings, &wanted)?;
     if wanted.is_secure {
