@@ -128,6 +128,8 @@ struct Queue<T> {
     /// The broker has accepted a batch with the current numbering. Before that it accepts any first number, so a
     /// missing batch would not be noticed.
     proven: bool,
+    /// The batches in flight are with an earlier leader.
+    has_new_leader: bool,
     not_before: Option<Instant>,
 }
 
@@ -141,6 +143,7 @@ impl<T> Default for Queue<T> {
             in_flight: 0,
             next_sequence: 0,
             proven: false,
+            has_new_leader: false,
             not_before: None,
         }
     }
@@ -151,10 +154,11 @@ impl<T> Queue<T> {
         self.open.is_none() && self.full.is_empty() && self.again.is_empty() && self.in_flight == 0
     }
 
-    /// Whether batches in flight must be answered first: some must be sent again, or it is the first batch of a
-    /// numbering.
+    /// Whether batches in flight must be answered first: some must be sent again, they are with an earlier
+    /// leader, or it is the first batch of a numbering.
     fn is_held(&self) -> bool {
-        self.in_flight > 0 && (!self.again.is_empty() || (self.next_sequence > 0 && !self.proven))
+        self.in_flight > 0
+            && (!self.again.is_empty() || self.has_new_leader || (self.next_sequence > 0 && !self.proven))
     }
 
     /// The place of a batch among those to send again. Sequence numbers wrap around; batches in flight are always close
@@ -348,6 +352,7 @@ impl<T> Batches<T> {
         };
         let Some(mut batch) = taken else { return Ok(None) };
         queue.in_flight += 1;
+        queue.has_new_leader = false;
         batch.attempts += 1;
         if let (Some(identity), -1) = (identity, batch.sequence) {
             let sequence = queue.next_sequence;
@@ -355,6 +360,12 @@ impl<T> Batches<T> {
             batch.number(identity, sequence)?;
         }
         Ok(Some(batch))
+    }
+
+    /// Holds later batches until those in flight are answered. Otherwise the new leader could take so many that it no
+    /// longer knows an earlier one as a duplicate.
+    pub fn note_new_leader(&mut self, topic: &str, partition: i32) {
+        self.queue(topic, partition).has_new_leader = true;
     }
 
     /// Whether an earlier batch of the partition must be sent again.
@@ -498,6 +509,23 @@ mod tests {
         assert_eq!(batches.ready(now, false), [(Arc::from("t"), 0)]);
         let batch = take(&mut batches, 0);
         assert!(batch.size_bytes() <= 400 && batch.record_count() >= 2, "{}", batch.size_bytes());
+    }
+
+    #[test]
+    fn a_new_leader_gets_nothing_before_the_old_one_has_answered() {
+        let now = Instant::now();
+        let mut batches = Batches::new(rules(1));
+        (0..4).for_each(|tag| _ = add(&mut batches, 0, tag, now));
+        let first = take(&mut batches, 0);
+        batches.arrived(&first);
+
+        let second = take(&mut batches, 0);
+        batches.note_new_leader("t", 0);
+        assert!(batches.ready(now, true).is_empty());
+
+        batches.arrived(&second);
+        take(&mut batches, 0);
+        assert_eq!(batches.ready(now, true), [(Arc::from("t"), 0)]);
     }
 
     #[test]

@@ -320,9 +320,12 @@ impl<T: Send + 'static> Network<T> {
                 state.wanted.remove(&name);
             }
             let seed = rand_seed();
-            let known =
-                state.topics.entry(name).or_insert_with(|| Topic { leaders: Vec::new(), sticky: Sticky::new(seed) });
-            known.leaders = leaders;
+            let new = || Topic { leaders: Vec::new(), sticky: Sticky::new(seed) };
+            let known = state.topics.entry(Arc::clone(&name)).or_insert_with(new);
+            let before = std::mem::replace(&mut known.leaders, leaders.clone());
+            for (partition, _) in (0..).zip(before.iter().zip(&leaders)).filter(|(_, (old, new))| old != new) {
+                state.batches.note_new_leader(&name, partition);
+            }
         }
         state.trouble = None;
         Ok(())
