@@ -4,7 +4,7 @@ use chrono::{DateTime, FixedOffset, Local, NaiveDate, Offset, TimeZone, Timelike
 use regex::Regex;
 
 /// Parses `yyyy-MM-ddTHH:mm:ss.SSS` to milliseconds since 1970. UTC, unless an offset follows (`Z`, `+02:00`, `+02`).
-/// Invalid dates like 30 February are refused.
+/// Invalid dates like 30 February are refused, and so are names of zones.
 ///
 /// # Errors
 /// Java's message.
@@ -16,7 +16,7 @@ pub fn datetime_ms(text: &str) -> Result<i64, String> {
     let has_zone = text.split('T').nth(1).is_some_and(|time| time.contains(['+', '-', 'Z']));
     let zone = if has_zone { "" } else { "Z" };
     let wrong = || format!("Unparseable date: \"{text}{zone}\"");
-    let form = Regex::new(r"^(\d+)-(\d+)-(\d+)T(\d+):(\d+):(\d+)\.(\d+)(Z|([+-])(\d{1,2})(?::(\d{2}))?)?")
+    let form = Regex::new(r"^(\d+)-(\d+)-(\d+)T(\d+):(\d+):(\d+)\.(\d+)\s*(Z|([+-])(\d{1,2})(?::?(\d{2}))?)?\s*$")
         .map_err(|_| wrong())?;
     let parts = form.captures(text).ok_or_else(wrong)?;
     let number = |index: usize| parts.get(index).and_then(|part| part.as_str().parse::<u32>().ok()).ok_or_else(wrong);
@@ -152,6 +152,11 @@ mod tests {
         assert_eq!(datetime_ms("1970-01-01T02:00:00.007+02:00").unwrap(), 7);
         assert_eq!(datetime_ms("1970-01-01T00:00:00.000-01").unwrap(), 3_600_000);
         assert_eq!(datetime_ms("2017-08-01T12:30:00.000Z").unwrap(), 1_501_590_600_000);
+        assert_eq!(datetime_ms("1970-01-01T02:00:00.000 +02:00").unwrap(), 0);
+        assert_eq!(datetime_ms("1970-01-01T05:30:00.000+0530").unwrap(), 0);
+        for zone in [" CEST", "GMT+2", " Europe/Berlin"] {
+            assert!(datetime_ms(&format!("2017-08-01T12:30:00.000{zone}")).is_err(), "{zone}");
+        }
         assert!(datetime_ms("2017-08-01").unwrap_err().contains("does not contain a 'T'"));
         for wrong in
             ["2017-02-30T00:00:00.000", "2017-01-01T00:00:00", "2017-01-01T25:00:00.000", "2017-01-01T00:00:00.12345"]

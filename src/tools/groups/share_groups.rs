@@ -227,7 +227,7 @@ async fn group(client: &Client, group_id: &str) -> Result<DescribedGroup, Fault>
     Ok(group)
 }
 
-/// The group's position in each partition.
+/// The group's position in each partition, or why it cannot be read.
 async fn offsets(client: &Client, group_id: &str) -> Result<BTreeMap<Partition, OffsetOfPartition>, Fault> {
     let wanted = OffsetsOfGroupRequest { group_id: group_id.to_owned(), topics: None };
     let request = DescribeShareGroupOffsetsRequest { groups: vec![wanted] };
@@ -238,8 +238,9 @@ async fn offsets(client: &Client, group_id: &str) -> Result<BTreeMap<Partition, 
     for group in answer.groups {
         ServerError::check(group.error_code, group.error_message.as_deref())?;
         for topic in group.topics {
-            let known = topic.partitions.into_iter().filter(|partition| partition.error_code == 0);
-            offsets.extend(known.map(|partition| ((topic.topic_name.clone(), partition.partition_index), partition)));
+            for partition in topic.partitions {
+                offsets.insert((topic.topic_name.clone(), partition.partition_index), partition);
+            }
         }
     }
     Ok(offsets)
@@ -265,7 +266,8 @@ async fn describe(client: &Client, parsed: &Parsed, terminal: &mut Terminal) -> 
             let coordinator = coordinator(client, group_id).await?;
             state(group_id, group, &coordinator, verbose, terminal);
         } else {
-            let offsets = offsets(client, group_id).await.map_err(wrapped_cause("listShareGroupOffsets"))?;
+            let mut offsets = offsets(client, group_id).await.map_err(wrapped_cause("listShareGroupOffsets"))?;
+            offsets.retain(|_, partition| partition.error_code == 0);
             positions(group_id, &offsets, verbose, terminal);
         }
     }
@@ -489,6 +491,11 @@ async fn current(
     partitions: BTreeSet<Partition>,
 ) -> Result<BTreeMap<Partition, i64>, Failed> {
     let known = offsets(client, group_id).await?;
+    // An unreadable position must not count as none.
+    for offset in partitions.iter().filter_map(|partition| known.get(partition)) {
+        ServerError::check(offset.error_code, offset.error_message.as_deref()).map_err(Fault::from)?;
+    }
+
     let position = |partition: &Partition| known.get(partition).map(|of| of.start_offset).filter(|offset| *offset >= 0);
     let (with, without): (BTreeSet<_>, BTreeSet<_>) =
         partitions.into_iter().partition(|partition| position(partition).is_some());
