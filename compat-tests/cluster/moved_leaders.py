@@ -1,0 +1,73 @@
+"""A leader that is moved away deletes its log. So the new replica needs even the records that only `acks=1` has covered."""
+
+import threading
+
+from confluent_kafka import KafkaError, Message, Producer
+from load import flush, read_all
+from losses import create
+from nodes import Cluster, Node, eventually, pause, resume, tool
+from old_copies import reassign
+from returned_replicas import move
+
+
+class Writer:
+    """Writes numbered records with `acks=1`, and notes the acknowledged ones."""
+
+    def __init__(self, node: Node) -> None:
+        self.producer = Producer({"bootstrap.servers": node.bootstrap, "acks": 1, "linger.ms": 0, "log_level": 0})
+        self.acknowledged: set[int] = set()
+        self.count = 0
+
+    def write(self, records: int, padding_bytes: int = 0) -> None:
+        for _ in range(records):
+            self.producer.produce("records", b"%d " % self.count + b"x" * padding_bytes, on_delivery=self.note)
+            self.count += 1
+        flush(self.producer)
+
+    def note(self, error: KafkaError | None, message: Message) -> None:
+        if error is None:
+            self.acknowledged.add(int((message.value() or b"").split()[0]))
+
+    def check(self, node: Node) -> None:
+        stored = {int(record.value.split()[0]) for record in read_all(node.bootstrap, "records", 1, "")}
+        lost = self.acknowledged - stored
+        assert self.acknowledged and not lost, f"{len(lost)} of {len(self.acknowledged)} records are lost"
+
+
+def test_an_only_replica_moves_under_load_and_keeps_all_records() -> None:
+    with Cluster(voters=1, outside=1, settings={"min.insync.replicas": 1}) as cluster:
+        node = cluster.nodes[1]
+        create(node, "records", "1")
+        writer = Writer(node)
+        has_moved = threading.Event()
+
+        def keep_writing() -> None:
+            while not has_moved.is_set():
+                writer.write(1)
+
+        thread = threading.Thread(target=keep_writing)
+        thread.start()
+        try:
+            for broker in [2, 1] * 5:
+                move(node, [broker])
+        finally:
+            has_moved.set()
+            thread.join()
+        writer.check(node)
+
+
+def test_a_move_keeps_the_records_behind_a_high_watermark_that_stands_still() -> None:
+    with Cluster(voters=1, outside=1) as cluster:
+        old, new = cluster.nodes.values()
+        create(old, "records", "1", "--config", "min.insync.replicas=2")
+        writer = Writer(old)
+        writer.write(10)
+
+        # Now the partition has two replicas, and too few of them are in sync.
+        pause(new)
+        reassign(old, "--execute", [2])
+        writer.write(500, padding_bytes=100_000)
+        resume(new)
+
+        eventually("it has moved", lambda: "\tReplicas: 2\t" in tool("topics", "--describe", "--topic", "records", node=old))
+        writer.check(new)
