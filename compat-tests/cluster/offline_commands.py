@@ -56,6 +56,7 @@ def test_offline_backup_refuses_a_damaged_or_missing_end() -> None:
         [data] = log_dirs(node)
         assert node.stop() == 0
         ottla_store("backup", node.folder / "healthy", data)
+        assert "WARN" not in ottla_store("check", node.folder / "healthy")
 
         damage(node, b"newest")
         assert "cp -a" in ottla_store("backup", node.folder / "backup", data, code=1)

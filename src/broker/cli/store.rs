@@ -129,7 +129,10 @@ impl StoreCommand {
             return super::refused(error);
         }
 
-        print_warnings();
+        // A backup has no index, and the warning of that would sound like damage.
+        if !paths.iter().all(|path| directory_history::is_backup(path) == Some(true)) {
+            print_warnings();
+        }
         let mut code = 0;
         // One backup has all folders.
         let count = if matches!(self, Self::Backup { .. }) { 1 } else { paths.len() };
