@@ -1,12 +1,15 @@
-"""A leader that is moved away deletes its log. So the new replica needs even the records that only `acks=1` has covered."""
+"""A leader that is moved away or stops hands over even the records that only `acks=1` has covered."""
 
+import contextlib
 import threading
+from collections.abc import Iterator
 
 from confluent_kafka import KafkaError, Message, Producer
 from load import flush, read_all
 from losses import create
 from nodes import Cluster, Node, eventually, pause, resume, tool
 from old_copies import reassign
+from replication import until_in_sync
 from returned_replicas import move
 
 
@@ -24,6 +27,22 @@ class Writer:
             self.count += 1
         flush(self.producer)
 
+    @contextlib.contextmanager
+    def writing(self) -> Iterator[None]:
+        is_done = threading.Event()
+
+        def keep_writing() -> None:
+            while not is_done.is_set():
+                self.write(1)
+
+        thread = threading.Thread(target=keep_writing)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_done.set()
+            thread.join()
+
     def note(self, error: KafkaError | None, message: Message) -> None:
         if error is None:
             self.acknowledged.add(int((message.value() or b"").split()[0]))
@@ -39,21 +58,25 @@ def test_an_only_replica_moves_under_load_and_keeps_all_records() -> None:
         node = cluster.nodes[1]
         create(node, "records", "1")
         writer = Writer(node)
-        has_moved = threading.Event()
-
-        def keep_writing() -> None:
-            while not has_moved.is_set():
-                writer.write(1)
-
-        thread = threading.Thread(target=keep_writing)
-        thread.start()
-        try:
+        with writer.writing():
             for broker in [2, 1] * 5:
                 move(node, [broker])
-        finally:
-            has_moved.set()
-            thread.join()
         writer.check(node)
+
+
+def test_leaders_stop_under_load_and_keep_all_records() -> None:
+    with Cluster(voters=1, outside=2, settings={"min.insync.replicas": 1, "auto.leader.rebalance.enable": "false"}) as cluster:
+        controller, *holders = cluster.nodes.values()
+        create(controller, "records", "2:3")
+        writer = Writer(controller)
+        with writer.writing():
+            for leader in holders * 3:
+                until_in_sync(cluster, 2, "records")
+                before = len(writer.acknowledged)
+                eventually("it takes writes", lambda before=before: len(writer.acknowledged) > before + 10)
+                assert leader.stop() == 0
+                cluster.restart(leader)
+        writer.check(controller)
 
 
 def test_a_move_keeps_the_records_behind_a_high_watermark_that_stands_still() -> None:

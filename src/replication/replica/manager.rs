@@ -373,6 +373,17 @@ impl ReplicaManager {
         })
     }
 
+    /// Call it before a stop hands the partitions over. Their next leaders then have all that `acks=1` has acknowledged.
+    /// It takes as long as the slowest follower.
+    pub async fn prepare_stop(&self) {
+        self.pending_changes.is_stopping.store(true, Ordering::SeqCst);
+        let waits: Vec<_> = self.partitions().iter().map(|partition| partition.written_is_copied()).collect();
+        for wait in waits {
+            // Then another broker leads already.
+            let _ = wait.done().await;
+        }
+    }
+
     fn without_old_leader(&self, image: &MetadataImage, state: &PartitionState) -> PartitionState {
         let is_old = state.leader == self.options.broker_id && !self.may_lead(image);
         PartitionState { leader: if is_old { NO_LEADER } else { state.leader }, ..state.clone() }

@@ -1,6 +1,6 @@
 //! Partitions whose in-sync replicas should change.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use super::gathered::Gathered;
 use super::scrub::Scrubs;
@@ -27,4 +27,6 @@ pub struct PendingChanges {
     pub scrubs: Scrubs,
     /// Grows when damaged records are found here, or mended. Then the leaders must hear how much this broker has.
     pub gaps: AtomicU64,
+    /// Whether this broker is about to hand all its partitions over, because it stops.
+    pub is_stopping: AtomicBool,
 }

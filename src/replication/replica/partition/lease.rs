@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
-use super::{Partition, ReplicaError};
+use super::{Leadership, Partition, ReplicaError};
 use crate::log::partition_log::Appended;
 use crate::replica::waiters::OffsetWait;
 
@@ -34,10 +34,25 @@ impl Partition {
             return Err(self.not_leader());
         }
 
-        // A reassignment can depose this leader at any moment, and then its log is deleted.
-        let commits = || leadership.in_sync >= self.min_in_sync().min(leadership.replicas);
-        let must_wait = self.may_have_successor() || (self.is_leaving.load(Ordering::Acquire) && commits());
+        // A reassignment or a stop can depose this leader at any moment, and its successor may lack these records.
+        let hands_over =
+            self.is_leaving.load(Ordering::Acquire) || self.pending_changes.is_stopping.load(Ordering::SeqCst);
+        let must_wait = self.may_have_successor() || (hands_over && self.can_commit(&leadership));
         Ok(if must_wait { self.progress.committed.wait_for(end_offset) } else { OffsetWait::Passed })
+    }
+
+    fn can_commit(&self, leadership: &Leadership) -> bool {
+        leadership.in_sync >= self.min_in_sync().min(leadership.replicas)
+    }
+
+    /// Ends when the in-sync followers have all that this leader has written. At once if it has no such followers.
+    pub(in crate::replica) fn written_is_copied(&self) -> OffsetWait {
+        let leadership = self.leadership();
+        let has_followers = leadership.leader == self.broker_id && leadership.in_sync > 1;
+        match has_followers && self.can_commit(&leadership) {
+            true => self.progress.committed.wait_for(self.log.end_offset()),
+            false => OffsetWait::Passed,
+        }
     }
 
     /// The other end of the wait from [`Self::confirm_written`]. With too few in-sync replicas, nothing is committed.
