@@ -110,7 +110,17 @@ def test_compacted_replicas_with_damage_in_different_batches_mend_each_other(fol
         spoil_disk(site.nodes[2], 12)
         spoil_disk(site.nodes[1], 6)
 
+        def is_readable():
+            try:
+                return bool(topic.read())
+            except AssertionError as error:
+                # A reader hears of the damage if the first attempt to mend it gets no answer.
+                if "INVALID_MSG" not in str(error):
+                    raise
+                return False
+
         site.start_again()
+        eventually("the leader is mended", is_readable)
         until_in_sync(topic, {1, 2})
         same(old_numbers(topic), EVEN)
 
