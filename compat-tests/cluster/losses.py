@@ -205,13 +205,19 @@ def test_an_unclean_election_takes_the_replica_that_has_most() -> None:
         assert (read(quorum, "records", "first"), read(quorum, "records", "second")) == (RECORDS, RECORDS)
 
 
+def fill_directories(node: Node) -> list[str]:
+    """Creates so many topics with 20 records each that both log directories get some."""
+    topics = [f"topic{number}" for number in range(4)]
+    for topic in topics:
+        tool("topics", "--create", "--topic", topic, node=node)
+        write(node, topic, "old", 20)
+    return topics
+
+
 def test_a_directory_that_is_not_mounted_keeps_its_partitions() -> None:
     with Cluster(voters=1, log_dirs=2) as cluster:
         node = cluster.nodes[1]
-        topics = [f"topic{number}" for number in range(4)]
-        for topic in topics:
-            tool("topics", "--create", "--topic", topic, node=node)
-            write(node, topic, "old", 20)
+        topics = fill_directories(node)
         assert node.stop() == 0
         directory = log_dirs(node)[1]
         away = directory.with_name("unmounted")
@@ -261,10 +267,7 @@ def run_as_controller(node: Node) -> None:
 def test_a_run_as_controller_only_leaves_the_replicas_alone() -> None:
     with Cluster(voters=1, log_dirs=2) as cluster:
         node = cluster.nodes[1]
-        topics = [f"topic{number}" for number in range(4)]
-        for topic in topics:
-            tool("topics", "--create", "--topic", topic, node=node)
-            write(node, topic, "old", 20)
+        topics = fill_directories(node)
         lose_power(node)
         last_run = log_dirs(node)[0] / "last.run"
         sign = last_run.read_text()

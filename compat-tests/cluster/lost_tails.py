@@ -153,7 +153,9 @@ def test_a_group_skips_nothing_after_a_power_failure_of_the_only_replica() -> No
         assert committed(first, "ahead") == 25
 
 
-def test_a_group_skips_nothing_after_a_clean_stop_without_the_directory_that_lost_power() -> None:
+@contextlib.contextmanager
+def topic_in_second_directory() -> Iterator[Cluster]:
+    """One node. Its first log directory has the groups' offsets, and its second one five records."""
     cluster = Cluster(voters=1, settings=SETTINGS, log_dirs=2)
     node = cluster.nodes[1]
     first, second = log_dirs(node)
@@ -165,6 +167,13 @@ def test_a_group_skips_nothing_after_a_clean_stop_without_the_directory_that_los
         cluster.restart(node)
         create(node, TOPIC, "1")
         write(node, TOPIC, "kept", 5)
+        yield cluster
+
+
+def test_a_group_skips_nothing_after_a_clean_stop_without_the_directory_that_lost_power() -> None:
+    with topic_in_second_directory() as cluster:
+        node = cluster.nodes[1]
+        second = log_dirs(node)[1]
         write(node, TOPIC, "unsynced", 1)
         commit(node, ahead=6)
 
@@ -238,17 +247,9 @@ def test_a_group_skips_nothing_after_the_repair_of_a_single_node() -> None:
 
 
 def test_a_group_skips_nothing_after_a_backup_of_directories_from_different_times() -> None:
-    cluster = Cluster(voters=1, settings=SETTINGS, log_dirs=2)
-    node = cluster.nodes[1]
-    first, second = log_dirs(node)
-    node.settings["cordoned.log.dirs"] = second
-    with cluster:
-        create(node, "__consumer_offsets", "1")
-        assert node.stop() == 0
-        node.settings["cordoned.log.dirs"] = first
-        cluster.restart(node)
-        create(node, TOPIC, "1")
-        write(node, TOPIC, "kept", 5)
+    with topic_in_second_directory() as cluster:
+        node = cluster.nodes[1]
+        first, second = log_dirs(node)
         assert node.stop() == 0
         older = shutil.copytree(second, cluster.folder / "older")
 
