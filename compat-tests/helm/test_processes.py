@@ -38,7 +38,8 @@ class Release:
         (self.folder / "dns").write_text("".join(f"{name}.\n" for name in names))
 
     def configure(self, **values: Any) -> None:
-        self.objects = render(auth={"tokenSecret": "token"}, config={"ottla.disk.budget.bytes": 10**9}, **values)
+        values.setdefault("auth", {"tokenSecret": "token"})
+        self.objects = render(config={"ottla.disk.budget.bytes": 10**9}, **values)
 
     def localised(self, text: str, ordinal: int) -> str:
         def address(found: re.Match[str]) -> str:
@@ -152,6 +153,17 @@ def test_a_cluster_that_does_not_answer_can_be_repaired_but_not_shrunk(release):
     release.resolve()
     with pytest.raises(CommandError, match="DNS does not answer"):
         release.before_upgrade(replicas=3)
+
+
+def test_a_token_is_refused_while_pods_run_without_one(release):
+    release.configure(replicas=1, auth={"tokenSecret": ""})
+    release.start(0)
+    with pytest.raises(CommandError, match="replicas=0"):
+        release.before_upgrade(replicas=1)
+
+    release.kill(0)
+    release.resolve(API_SERVER)
+    assert "The upgrade goes on" in release.before_upgrade(replicas=1)
 
 
 @pytest.mark.parametrize("replicas", [2, 5])

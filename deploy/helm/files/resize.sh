@@ -16,6 +16,12 @@ if has_address "$POD_DOMAIN" && nodes --timeout 30s; then
     exit 0
 fi
 
+# A pod with a token would never get ready beside these, and they would stay open.
+if [ -s /tmp/admin.properties ] && has_address "$POD_DOMAIN" &&
+    ottla nodes --bootstrap-server "$SERVERS" --timeout 10s >/dev/null 2>&1; then
+    refuse "The pods run without a token. Upgrade to replicas=0, wait until they are gone, then set auth.tokenSecret and the old replicas."
+fi
+
 # An upgrade must be able to repair a broken cluster, as long as it takes no pod away. Pending pods leave gaps.
 for ordinal in $(seq "$REPLICAS" $((REPLICAS + 20))); do
     if has_address "$STATEFUL_SET-$ordinal.$POD_DOMAIN"; then
