@@ -45,6 +45,12 @@ def render(**values: Any) -> dict[str, Any]:
     return {f"{one['kind']}/{one['metadata']['name']}": one for one in yaml.safe_load_all(text) if one}
 
 
+def plain_file(name: str) -> dict[str, Any]:
+    """The objects of a file in deploy/kubernetes, by "Kind/name"."""
+    text = (ROOT / "deploy" / "kubernetes" / name).read_text()
+    return {f"{one['kind']}/{one['metadata']['name']}": one for one in yaml.safe_load_all(text)}
+
+
 def container_of(workload: Any) -> Any:
     return workload["spec"]["template"]["spec"]["containers"][0]
 

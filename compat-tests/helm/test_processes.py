@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 from brokers import free_port
-from chart import PROGRAM, CommandError, container_of, is_spread, render, run, wait
+from chart import PROGRAM, CommandError, container_of, is_spread, plain_file, render, run, wait
 
 DOMAIN = "ottla-headless.apps.svc.cluster.local"
 API_SERVER = "kubernetes.default.svc.cluster.local"
@@ -164,6 +164,20 @@ def test_a_token_is_refused_while_pods_run_without_one(release):
     release.kill(0)
     release.resolve(API_SERVER)
     assert "The upgrade goes on" in release.before_upgrade(replicas=1)
+
+
+def test_only_the_first_pod_of_the_single_node_starts(tmp_path):
+    (tmp_path / "ottla").write_text('#!/bin/sh\necho "$PPID $*"\n')
+    (tmp_path / "ottla").chmod(0o755)
+    command = container_of(plain_file("ottla.yaml")["StatefulSet/ottla"])["command"]
+    path = f"{tmp_path}:{os.environ['PATH']}"
+
+    # No shell stays in between, so signals reach the broker. A container's `args` do too.
+    started = run(*command, "--override", "a=b", env={"PATH": path, "POD_NAME": "ottla-0"})
+    assert started == f"{os.getpid()} serve /etc/ottla/server.properties --override a=b\n"
+    for name in ("ottla-1", "ottla-10"):
+        with pytest.raises(CommandError, match="Helm chart"):
+            run(*command, env={"PATH": path, "POD_NAME": name})
 
 
 @pytest.mark.parametrize("replicas", [2, 5])

@@ -79,7 +79,16 @@ spec:
         - name: ottla
           image: ottla
           imagePullPolicy: IfNotPresent
-          command: ["ottla", "serve", "/etc/ottla/server.properties"]
+          command:
+            - bash
+            - -c
+            - |
+              if [ "${POD_NAME##*-}" != 0 ]; then
+                echo "$POD_NAME would be a separate cluster. Scale back to 1. For more nodes, use cluster.yaml or the Helm chart." >&2
+                exit 1
+              fi
+              exec ottla serve /etc/ottla/server.properties "$@"
+            - ottla
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
