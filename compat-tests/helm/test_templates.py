@@ -2,7 +2,7 @@
 
 import kubernetes_validate
 import pytest
-from chart import CommandError, render
+from chart import CommandError, container_of, plain_file, render
 
 EVERYTHING = {
     "auth": {"tokenSecret": "token"},
@@ -55,7 +55,27 @@ def test_the_monitor_gives_the_job_name_that_the_alerts_expect():
 
 
 def test_a_stop_removes_no_node():
-    assert "Job/ottla-resize" not in render(replicas=0)
+    assert not [name for name in render(replicas=0) if name.startswith("Job/")]
+
+
+def reaches(service, workload, pod_name):
+    """Whether the Service sends Kafka clients to this pod."""
+    labels = {**workload["spec"]["template"]["metadata"]["labels"], "statefulset.kubernetes.io/pod-name": pod_name}
+    target = service["spec"]["ports"][0]["targetPort"]
+    has_port = any(target in (port["name"], port["containerPort"]) for port in container_of(workload)["ports"])
+    return has_port and service["spec"]["selector"].items() <= labels.items()
+
+
+@pytest.mark.parametrize(("name", "pods"), [("ottla.yaml", ["ottla-0"]), ("cluster.yaml", ["ottla-0", "ottla-1", "ottla-2"])])
+def test_the_plain_files_send_no_client_to_the_chart(name, pods):
+    plain = plain_file(name)
+    chart = render(fullnameOverride="other")
+    assert not reaches(plain["Service/ottla"], chart["StatefulSet/other"], "other-0")
+    assert reaches(chart["Service/other"], chart["StatefulSet/other"], "other-0")
+
+    # Running pods of 0.2.0 have only this label.
+    plain["StatefulSet/ottla"]["spec"]["template"]["metadata"]["labels"] = {"app.kubernetes.io/name": "ottla"}
+    assert all(reaches(plain["Service/ottla"], plain["StatefulSet/ottla"], one) for one in pods)
 
 
 @pytest.mark.parametrize(

@@ -29,6 +29,7 @@ metadata:
   name: ottla
   labels: {app.kubernetes.io/name: ottla}
 spec:
+  # The Helm chart's pods have this label too. They get no clients from here, because they have no port named kafka.
   selector: {app.kubernetes.io/name: ottla}
   # A broker with a full disk is not ready, but clients must reach it to read records and delete topics.
   publishNotReadyAddresses: true
@@ -60,6 +61,9 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/name: ottla}
+    # Not the Helm chart's pods: Kubernetes cannot evict a pod with two budgets.
+    matchExpressions:
+      - {key: statefulset.kubernetes.io/pod-name, operator: In, values: [ottla-0, ottla-1, ottla-2]}
 ---
 apiVersion: apps/v1
 kind: StatefulSet

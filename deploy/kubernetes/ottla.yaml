@@ -25,7 +25,7 @@ metadata:
   name: ottla
   labels: {app.kubernetes.io/name: ottla}
 spec:
-  selector: {app.kubernetes.io/name: ottla}
+  selector: {app.kubernetes.io/name: ottla, statefulset.kubernetes.io/pod-name: ottla-0}
   # A broker with a full disk is not ready, but clients must reach it to read records and delete topics.
   publishNotReadyAddresses: true
   ports:
@@ -41,7 +41,7 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: ottla}
+  selector: {app.kubernetes.io/name: ottla, statefulset.kubernetes.io/pod-name: ottla-0}
   ports:
     - {name: kafka, port: 9092, targetPort: kafka}
 ---

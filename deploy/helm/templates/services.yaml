@@ -9,7 +9,7 @@ spec:
   # A broker with a full disk is not ready, but clients must reach it to read records and delete topics.
   publishNotReadyAddresses: true
   ports:
-    - {name: kafka, port: 9092, targetPort: kafka}
+    - {name: kafka, port: 9092, targetPort: 9092}
 ---
 # Gives each pod a stable name, even while it is not ready.
 apiVersion: v1
@@ -23,5 +23,5 @@ spec:
   selector: {{- include "ottla.selector" . | nindent 4 }}
   publishNotReadyAddresses: true
   ports:
-    - {name: kafka, port: 9092, targetPort: kafka}
+    - {name: kafka, port: 9092, targetPort: 9092}
     - {name: controller, port: 9093, targetPort: controller}

@@ -97,7 +97,8 @@ spec:
             - secretRef: {name: {{ quote . }}}
           {{- end }}
           ports:
-            - {name: kafka, containerPort: 9092}
+            # Not "kafka": the Service of deploy/kubernetes/cluster.yaml would send its clients here.
+            - {name: clients, containerPort: 9092}
             - {name: controller, containerPort: 9093}
             - {name: metrics, containerPort: 9404}
             {{- if $external.enabled }}
