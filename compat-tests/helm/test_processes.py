@@ -91,6 +91,12 @@ class Release:
             command[-1] = command[-1].replace("--timeout 30s", "--timeout 1s")
         return run(*command, env=self.environment(container, 0))
 
+    def after_upgrade(self, wait_s: int = 120) -> str:
+        container = container_of(self.objects["Job/ottla-resize-after"])
+        command = [self.localised(word, 0) for word in container["command"]]
+        command[-1] = command[-1].replace("-lt 120", f"-lt {wait_s}")
+        return run(*command, env=self.environment(container, 0))
+
     def tool(self, line: str, stdin: str = "") -> str:
         server = f"127.0.0.1:{self.ports[0, '9092']}"
         return run(PROGRAM, *line.split(), "--bootstrap-server", server, "--command-config", self.folder / "admin", stdin=stdin)
@@ -164,6 +170,33 @@ def test_a_token_is_refused_while_pods_run_without_one(release):
     release.kill(0)
     release.resolve(API_SERVER)
     assert "The upgrade goes on" in release.before_upgrade(replicas=1)
+
+
+def test_a_stopped_cluster_is_resized_when_it_starts(release):
+    def restart(replicas):
+        for ordinal in list(release.pods):
+            release.kill(ordinal)
+        release.configure(replicas=replicas)
+        for ordinal in range(replicas):
+            release.launch(ordinal)
+
+    release.configure(replicas=1)
+    assert "does not answer" in release.after_upgrade(wait_s=1)
+
+    release.start(0)
+    release.tool("topics --create --topic letters --partitions 2 --replication-factor 1")
+    release.before_upgrade(replicas=2)
+    release.start(1)
+    release.before_upgrade(replicas=1, scaleDown={"fewerReplicas": True})
+
+    restart(2)
+    release.after_upgrade()
+    release.tool("reassign-partitions --topic letters --replication-factor 2 --execute")
+    wait("the removed node is back", lambda: is_spread(release.tool("nodes --json"), 2))
+
+    release.configure(replicas=1)
+    with pytest.raises(CommandError, match="fewerReplicas=true"):
+        release.after_upgrade(wait_s=2)
 
 
 def test_only_the_first_pod_of_the_single_node_starts(tmp_path):
