@@ -9,6 +9,7 @@ mod export;
 mod fill;
 mod informed;
 mod plan;
+mod quorum_log;
 mod retention;
 mod safeguard;
 mod truncation;

@@ -27,7 +27,7 @@ const REACH_ZOOKEEPER: &str = "Let Kafka's ZooKeeper run, with its own image, wh
 
 const DIVERGED: &str = "Kafka has run since the swap, and what it has written does not fit Ottla's history. Its partitions move to replaced/ in Ottla's folder, and it gets all of Ottla's anew. Copy the records that you need from Kafka first";
 
-const OVERRULED: &str = "this controller has crashed with metadata that may not be committed. In Kafka they could replace what the other controllers have decided since. Start Ottla on all nodes, wait until all replicas are in sync, and stop it. If the others are lost for good, add --force";
+const OVERRULED: &str = "this controller has crashed or stopped with metadata that may not be committed. In Kafka they could replace what the other controllers have decided since. Start Ottla on all nodes, wait until all replicas are in sync, and stop it. If the others are lost for good, add --force";
 
 /// How the metadata get to Kafka.
 pub(super) enum Route {

@@ -14,11 +14,9 @@ use std::time::{Duration, Instant};
 
 use super::informed::Informed;
 use super::safeguard::Safeguard;
-use super::{defects, retention};
-use crate::cluster::metadata::format::decode;
-use crate::cluster::quorum::raft::LogId;
-use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumSlot, QuorumStorage};
-use crate::cluster::{Backup, Cluster, Delta, MetadataImage, PartitionState};
+use super::{defects, quorum_log, retention};
+use crate::cluster::quorum::storage::DiskQuorumStore;
+use crate::cluster::{Cluster, Delta, MetadataImage, PartitionState};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::is_home;
 use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, QUORUM, STOPPED};
@@ -74,7 +72,7 @@ pub(super) struct View {
     pub behind: BTreeSet<Replica>,
     pub voters: BTreeSet<BrokerId>,
     pub informed: Informed,
-    /// Whether the image has entries that the other voters may have replaced after this one crashed.
+    /// Whether the image has entries that the other voters may have replaced.
     pub may_be_overruled: bool,
 }
 
@@ -157,9 +155,8 @@ fn stored_view(folders: &[Folder], note: Option<&Note>) -> Result<Option<View>, 
     }
 
     let store = DiskQuorumStore::open(&path).map_err(failed)?;
-    let backup = Backup::read(&store).map_err(failed)?;
+    let (backup, may_be_overruled) = quorum_log::read(store, has_crashed(folders, note))?;
     let voters: BTreeSet<_> = backup.voters().into_keys().collect();
-    let may_be_overruled = voters.len() > 1 && has_crashed(folders, note) && has_uncommitted_entries(&store)?;
     let mut view = View {
         behind: out_of_sync(&backup.image),
         image: backup.image,
@@ -177,15 +174,6 @@ fn has_crashed(folders: &[Folder], note: Option<&Note>) -> bool {
     let last_run = of_broker.find_map(|folder| fs::read_to_string(folder.home.join(LAST_RUN)).ok());
     let has_noted_stop = note.is_some_and(|note| note.has_stopped);
     !has_noted_stop && last_run.map_or(note.is_some(), |text| text.trim() != STOPPED)
-}
-
-fn has_uncommitted_entries(store: &DiskQuorumStore) -> Result<bool, AdoptError> {
-    let committed: Option<LogId> = match store.slot(QuorumSlot::Committed).map_err(failed)? {
-        Some(bytes) => decode("the last committed entry", &bytes).map_err(failed)?,
-        None => None,
-    };
-    let last_index = store.last_entry().map_err(failed)?.map(|(index, _)| index);
-    Ok(last_index > committed.map(|entry| entry.index))
 }
 
 fn is_complete(state: &PartitionState, broker: BrokerId) -> bool {
