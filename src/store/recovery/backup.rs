@@ -3,7 +3,7 @@
 //! Full record files never change. So the backup gets hard links to them, and they stay there even if the broker removes them. Only the file that is written now, the
 //! copy of the index and the metadata are really copied. The backup has no index: the first start makes one from its copy ([`super::rebuild`]).
 //!
-//! The order matters. The index's copy comes first, and then all record files that are there at that moment. If one has gone in between, everything begins again.
+//! The order matters. The index's copy comes first, and then all record files that are there at that moment. If one has come or gone in between, everything begins again.
 //! Then the logs of all directories are cut at one moment ([`super::moment`]). The metadata come last.
 
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ use crate::{StoreError, WrittenEnd};
 
 pub use crate::write::spool::replay::{spool_in, spooled_runs};
 
-/// How often to begin again because the broker has removed a file.
+/// How often to begin again because the broker has changed its files.
 const ATTEMPTS: usize = 100;
 
 /// A broker that works needs a moment to drain its spool.
@@ -376,7 +376,8 @@ fn save_records(places: &[Place]) -> io::Result<Vec<u64>> {
 fn link_at_one_moment(all: &[&Records]) -> io::Result<Vec<WrittenEnd>> {
     let mut unanswered = 0;
     for _ in 0..ATTEMPTS {
-        if for_all(all, |records| link_all(&records.place.from.join("records"), &records.linked()))?.contains(&false) {
+        let link = |records: &Records| link_all(&records.place.from.join("records"), &records.linked(), names);
+        if for_all(all, link)?.contains(&false) {
             continue;
         }
         if all.len() == 1 {
@@ -406,7 +407,7 @@ fn link_at_one_moment(all: &[&Records]) -> io::Result<Vec<WrittenEnd>> {
             ));
         }
     }
-    Err(io::Error::other("the broker removes record files all the time; try again, or stop it first"))
+    Err(io::Error::other("the broker changes its record files all the time; try again, or stop it first"))
 }
 
 /// The ends of the logs, if none of them grows for a moment. A power failure in that moment would have left the same.
@@ -441,32 +442,45 @@ fn empty_spool(from: &Path) -> io::Result<()> {
     }
 }
 
-/// Links the copy of the index and then all record files. Returns false if a file has gone meanwhile.
-fn link_all(records: &Path, linked: &Path) -> io::Result<bool> {
+/// Links the copy of the index and then all record files. Returns false if one that it needs may be missing.
+/// Tests pause in `list`, which names the files of a folder.
+fn link_all(records: &Path, linked: &Path, list: impl Fn(&Path) -> io::Result<BTreeSet<String>>) -> io::Result<bool> {
     remove_folder(linked)?;
     fs::create_dir_all(linked)?;
-    let before = names(records)?;
+    let before = list(records)?;
     let link = |name: &String| match fs::hard_link(records.join(name), linked.join(name)) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     };
+
+    let mut copies = Vec::new();
     for name in before.iter().filter(|name| copy::is_copy(name)) {
-        // The broker goes on writing to the file behind the link. Only what is there now counts.
         if !link(name)? {
             return Ok(false);
         }
-        let length = fs::metadata(linked.join(name))?.len();
+        copies.push((name, fs::metadata(linked.join(name))?.len()));
+    }
+
+    // A listing takes time. It can have a new file, and lack the one that was made before that.
+    if list(records)? != before {
+        return Ok(false);
+    }
+    for (name, length) in copies {
+        // A file that came and went is in neither listing. But the copy grows or goes before a file that it needs does.
+        if !fs::metadata(records.join(name)).is_ok_and(|file| file.len() == length) {
+            return Ok(false);
+        }
+        // The broker goes on writing to the file behind the link. Only what is there now counts.
         fs::write(linked.join(format!("{name}.length")), length.to_string())?;
     }
-    let now = names(records)?;
-    for name in now.iter().filter(|name| owner_of(name).is_some()) {
+
+    for name in before.iter().filter(|name| owner_of(name).is_some()) {
         if !link(name)? {
             return Ok(false);
         }
     }
-    let after = names(records)?;
-    Ok(before.union(&now).all(|name| after.contains(name)))
+    Ok(true)
 }
 
 /// Puts copies in the place of links to files that the broker still writes to. With `all`, copies everything to `saved`.
@@ -619,4 +633,36 @@ fn save_quorum(from: &Path, to: &Path, mark: MarkRestored) -> io::Result<()> {
         }
     }
     Err(last_error.unwrap_or_else(|| io::Error::other("the metadata changes all the time; try again")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    /// Links a folder in which the broker does `meanwhile` after the backup has measured the copy of the index.
+    fn links_despite(meanwhile: impl Fn(&Path)) -> bool {
+        let [records, linked] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        fs::write(records.path().join("1.index"), "mark").unwrap();
+        fs::write(records.path().join("1.rec"), "").unwrap();
+
+        let listings = Cell::new(0);
+        let list = |folder: &Path| {
+            listings.set(listings.get() + 1);
+            if listings.get() == 2 {
+                meanwhile(folder);
+            }
+            names(folder)
+        };
+        link_all(records.path(), &linked.path().join("records"), list).unwrap()
+    }
+
+    #[test]
+    fn a_backup_begins_again_if_a_file_may_have_come_and_gone() {
+        assert!(links_despite(|_| {}));
+        // The log would lack 2.rec.
+        assert!(!links_despite(|records| fs::write(records.join("3.rec"), "").unwrap()));
+        // A file with moved runs needs no successor, so only a new mark tells that it has gone.
+        assert!(!links_despite(|records| fs::write(records.join("1.index"), "mark mark").unwrap()));
+    }
 }
