@@ -129,7 +129,7 @@ fn seed_of_groups(file: &Arc<dyn DiskFile>, file_id: u64) -> Result<Option<Seed>
 }
 
 impl Contents {
-    fn add(&mut self, group: ReadGroup) {
+    pub(crate) fn add(&mut self, group: ReadGroup) {
         for (entry, position) in group.entries.into_iter().zip(group.positions) {
             let local_id = entry.local_id;
             match entry.change {

@@ -103,8 +103,9 @@ impl Stored {
     fn add_spool(&mut self, records: &Path, path: &Rc<Path>) -> io::Result<()> {
         let file = File::open(path)?;
         let folder = folder_of(path);
-        let mut is_damaged = false;
-        for run in spooled_runs(records)? {
+        let contents = spooled_runs(records)?;
+        let mut is_damaged = contents.has_holes;
+        for run in contents.runs {
             let partition = self.partitions.entry(format!("{folder}#{}", run.local_id.0)).or_default();
             let mut batches = vec![0; run.length_bytes];
             file.read_exact_at(&mut batches, run.position)?;

@@ -1,6 +1,7 @@
 //! Reads the spool of another process: one that has ended, or a broker that is being backed up.
 
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,11 +10,12 @@ use std::time::{Duration, Instant};
 use super::{DRAIN_WAIT, MOST_SLOTS, SLOT_BYTES, place_in};
 use crate::StoreError;
 use crate::folder::{SPOOL, has_spool_mark, unmark_spool};
-use crate::format::loose_file::LooseRun;
+use crate::format::loose_file::Contents;
 use crate::format::new_file::aligned;
-use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, GroupHeader, Seed, file_name, padded};
-use crate::format::walk::{Cursor, Walked};
-use crate::format::write_group::Change;
+use crate::format::record_file::{
+    FILE_HEADER_BYTES, FileHeader, FileKind, GroupHeader, Seed, file_id_of, file_name, padded,
+};
+use crate::format::walk::{Cursor, ReadGroup, Walked};
 use crate::io::{BLOCK_BYTES, Disk, DiskFile, Folder, Through, WriteMode};
 
 /// The salt of a record file, if the index knows it.
@@ -22,14 +24,18 @@ type SaltOf<'a> = &'a dyn Fn(u64) -> Option<u64>;
 /// Opens a record file by its name.
 type Open<'a> = &'a dyn Fn(&str) -> io::Result<Arc<dyn DiskFile>>;
 
+/// The groups of one record file that the spool knows of: their positions, and the ends of those that are intact there.
+type Found = BTreeMap<u64, Option<u64>>;
+
 /// The complete groups of one slot.
 struct Slot {
     /// The record file that they belong to.
     file: Arc<dyn DiskFile>,
     position: u64,
     bytes: Vec<u8>,
-    /// With their positions in the spool.
-    runs: Vec<LooseRun>,
+    seed: Seed,
+    /// Where the first group is in the spool.
+    start: u64,
 }
 
 impl Slot {
@@ -42,41 +48,51 @@ impl Slot {
         // The recovery goes on in a file whose header is damaged, so that file needs its groups too.
         let own_seed = FileHeader::decode(&file.read_at(0, FILE_HEADER_BYTES)?).ok().map(|header| header.seed);
         let Some(seed) = own_seed.or_else(|| Some(Seed { file_id, salt: salt_of(file_id)? })) else { return Ok(None) };
-        // A start may have cut the file after it read this spool. Groups behind the end do not count.
         let mut walked = Walked::new(file.clone(), seed).map_err(io::Error::other)?;
         let mut bytes = Vec::new();
-        let mut runs = Vec::new();
-        while let Some(group_position) = position.checked_add(bytes.len() as u64).filter(|at| *at < walked.length) {
-            let at = start + bytes.len() as u64;
-            let first = spool.read_at(at, BLOCK_BYTES)?;
-            let Some((header, _)) = GroupHeader::decode(&first, seed, group_position) else { break };
-            let Some(length) = header.used_end(group_position).map(|end| padded(end) - group_position) else { break };
-            let group = spool.read_at(at, length.min(SLOT_BYTES) as usize)?;
-            walked.suppose(group_position, group.clone());
-            let cursor =
-                Cursor { file_id, position: group_position, sequence: header.sequence, group_crc: header.previous_crc };
-            if group.len() as u64 != length {
-                break;
-            }
-            let Some(read) = walked.group(&cursor, 0).map_err(io::Error::other)? else { break };
-
+        while let Some(group_position) = position.checked_add(bytes.len() as u64)
+            && let Some((group, _)) = whole_group(spool, start + bytes.len() as u64, &mut walked, group_position)?
+        {
             bytes.extend_from_slice(&group);
-            for (entry, in_file) in read.entries.iter().zip(read.positions) {
-                if let Change::Append { base_offset, last_offset, run_bytes, run_crc: crc, .. } = entry.change {
-                    let position = at + (in_file - group_position);
-                    let length_bytes = run_bytes as usize;
-                    runs.push(LooseRun {
-                        local_id: entry.local_id,
-                        base_offset,
-                        last_offset,
-                        position,
-                        length_bytes,
-                        crc,
-                    });
-                }
+        }
+        Ok(Some(Slot { file, position, bytes, seed, start }))
+    }
+
+    /// Adds the intact groups to `contents`, also those behind damage.
+    fn search(&self, spool: &dyn DiskFile, found: &mut Found, contents: &mut Contents) -> io::Result<()> {
+        let mut walked = Walked::new(self.file.clone(), self.seed).map_err(io::Error::other)?;
+        for offset in (0..SLOT_BYTES - BLOCK_BYTES as u64).step_by(BLOCK_BYTES) {
+            let at = self.start + offset;
+            let position = self.position.saturating_add(offset);
+            if GroupHeader::decode(&spool.read_at(at, BLOCK_BYTES)?, self.seed, position).is_none() {
+                continue;
+            }
+
+            // The first group may have lost its header. But without any header, the writer was only killed early.
+            found.entry(self.position).or_default();
+            let end = found.entry(position).or_default();
+            if let Some((_, mut group)) = whole_group(spool, at, &mut walked, position)? {
+                *end = Some(group.end);
+                group.positions.iter_mut().for_each(|run| *run = at + (*run - position));
+                contents.add(group);
             }
         }
-        Ok(Some(Slot { file, position, bytes, runs }))
+        Ok(())
+    }
+
+    /// Whether a group from the first to the last found one is neither intact in the spool, nor in the record file.
+    fn has_hole(&self, found: &Found) -> Result<bool, StoreError> {
+        let mut stored = Walked::new(self.file.clone(), self.seed)?;
+        let mut position = found.keys().next().copied().unwrap_or(0);
+        while found.range(position..).next().is_some() {
+            let end = match found.get(&position) {
+                Some(Some(end)) => Some(*end),
+                _ => stored.group_at(position)?.map(|group| group.end),
+            };
+            let Some(end) = end else { return Ok(true) };
+            position = end;
+        }
+        Ok(false)
     }
 
     /// The parts that the record file does not have, with their positions.
@@ -94,6 +110,31 @@ impl Slot {
         }
         Ok(parts)
     }
+}
+
+/// The group for this `position` of a record file, if it is intact at `at` in the spool.
+fn whole_group(
+    spool: &dyn DiskFile,
+    at: u64,
+    walked: &mut Walked,
+    position: u64,
+) -> io::Result<Option<(Bytes, ReadGroup)>> {
+    // A start may have cut the file after it read this spool. Groups behind the end do not count.
+    if position >= walked.length {
+        return Ok(None);
+    }
+    let first = spool.read_at(at, BLOCK_BYTES)?;
+    let Some((header, _)) = GroupHeader::decode(&first, walked.seed, position) else { return Ok(None) };
+    let Some(length) = header.used_end(position).map(|end| padded(end) - position) else { return Ok(None) };
+    let bytes = spool.read_at(at, length.min(SLOT_BYTES) as usize)?;
+    if bytes.len() as u64 != length {
+        return Ok(None);
+    }
+
+    walked.suppose(position, bytes.clone());
+    let file_id = walked.seed.file_id;
+    let cursor = Cursor { file_id, position, sequence: header.sequence, group_crc: header.previous_crc };
+    Ok(walked.group(&cursor, 0).map_err(io::Error::other)?.map(|group| (bytes, group)))
 }
 
 fn if_found<T>(opened: io::Result<T>) -> io::Result<Option<T>> {
@@ -171,18 +212,39 @@ pub fn spool_in(records: &Path) -> Option<PathBuf> {
 }
 
 /// The intact runs in the spool of this folder, with their positions in the spool. The record files may have them too.
-/// It changes no file.
+/// Damage counts as a hole unless the record file has that group. It changes no file.
 ///
 /// # Errors
 /// When a file cannot be read.
-pub fn spooled_runs(records: &Path) -> io::Result<Vec<LooseRun>> {
+pub fn spooled_runs(records: &Path) -> io::Result<Contents> {
     let disk = Folder::new(records, false)?;
-    let mut runs = Vec::new();
-    each_slot(&disk, &|name| disk.open_for_read(name, Through::Cache), &|_| None, |slot| {
-        runs.extend(slot.runs);
-        Ok(())
-    })?;
-    Ok(runs)
+    let open = |name: &str| disk.open_for_read(name, Through::Cache);
+    let mut contents = Contents::default();
+    let Some(spool) = if_found(open(SPOOL))? else { return Ok(contents) };
+
+    let mut files = BTreeMap::<u64, (Slot, Found)>::new();
+    for number in 0..spool.len()?.div_ceil(SLOT_BYTES).min(MOST_SLOTS) {
+        let Some(slot) = Slot::read(&open, &*spool, number, &|_| None)? else {
+            contents.has_holes |= !names_dead_file(&disk, &spool.read_at(number * SLOT_BYTES, BLOCK_BYTES)?)?;
+            continue;
+        };
+        let mut found = files.remove(&slot.seed.file_id).map(|(_, found)| found).unwrap_or_default();
+        slot.search(&*spool, &mut found, &mut contents)?;
+        files.insert(slot.seed.file_id, (slot, found));
+    }
+
+    for (slot, found) in files.values() {
+        contents.has_holes |= slot.has_hole(found).map_err(io::Error::other)?;
+    }
+    Ok(contents)
+}
+
+/// A slot can outlast its record file. But the newest file of the log is never removed.
+fn names_dead_file(disk: &dyn Disk, slot_header: &[u8]) -> io::Result<bool> {
+    let Some((file_id, _)) = place_in(slot_header) else { return Ok(false) };
+    let names = disk.list()?;
+    let mut file_ids = names.iter().filter_map(|name| file_id_of(name));
+    Ok(!names.contains(&file_name(file_id)) && file_ids.any(|id| id > file_id && FileKind::of(id).is_in_log()))
 }
 
 /// Waits until a running broker has drained what its spool has now.

@@ -112,6 +112,38 @@ fn a_torn_group_ends_the_replay() {
 }
 
 #[test]
+fn salvage_hears_of_damage_in_the_spool_unless_the_record_file_has_the_group() {
+    const BLOCK: u64 = BLOCK_BYTES as u64;
+    let folder = tempfile::tempdir().expect("a folder");
+    killed(folder.path());
+    let records = folder.path().join("records");
+    let healthy = replay::spooled_runs(&records).expect("read");
+    assert!(!healthy.has_holes);
+
+    let spool = fs::File::options().read(true).write(true).open(records.join(SPOOL)).expect("a spool");
+    let with_damage_at = |position| {
+        let mut byte = [0];
+        spool.read_exact_at(&mut byte, position).expect("read");
+        spool.write_all_at(&[!byte[0]], position).expect("write");
+        let found = replay::spooled_runs(&records).expect("read");
+        spool.write_all_at(&byte, position).expect("write");
+        (found.has_holes, healthy.runs.len() - found.runs.len())
+    };
+    let [.., middle, _, last] = healthy.runs[..] else { panic!("too few runs") };
+    let in_groups = [BLOCK, middle.position / BLOCK * BLOCK, middle.position, last.position];
+    for position in in_groups {
+        assert_eq!(with_damage_at(position), (true, 1), "byte {position}");
+    }
+    assert_eq!(with_damage_at(0), (true, healthy.runs.len()), "the slot's header");
+
+    let disk = crate::io::Folder::new(&records, true).expect("a folder");
+    replay::replay(&disk, folder.path(), &|_| None, |_| {}).expect("replayed");
+    for position in in_groups {
+        assert_eq!(with_damage_at(position), (false, 1), "byte {position}");
+    }
+}
+
+#[test]
 fn a_store_does_not_open_without_its_spool_and_loses_nothing_if_that_is_put_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let (local_id, end_offset) = killed(folder.path());
