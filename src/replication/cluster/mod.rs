@@ -529,7 +529,7 @@ impl Cluster {
     ) -> Result<(T, i64), ClusterError> {
         match self.part() {
             Part::Voter(voter) => {
-                voter.propose(decide).await.map_err(|error| match (error, voter.missing_majority()) {
+                voter.propose_for_client(decide).await.map_err(|error| match (error, voter.missing_majority()) {
                     (ClusterError::NotLeader { leader: None }, Some(missing)) => {
                         ClusterError::TimedOut { what: missing.into() }
                     }

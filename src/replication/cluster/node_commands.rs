@@ -45,7 +45,7 @@ impl Cluster {
     pub async fn describe_nodes(&self, config: &BrokerConfig) -> Result<NodesState, ClusterError> {
         let voter = self.active_controller()?;
         // A new leader may not have applied the last changes yet. Then a removal would look complete.
-        self.propose(|_| Decision::unchanged(())).await?;
+        voter.propose(|_| Decision::unchanged(())).await?;
         voter.await_reports().await;
 
         let image = voter.image();
@@ -82,9 +82,12 @@ impl Cluster {
     }
 
     pub async fn may_restart(&self, config: &BrokerConfig, id: BrokerId) -> Result<Verdict, ClusterError> {
-        let quorum = self.active_controller()?.quorum_view(config);
+        let voter = self.active_controller()?;
+        let quorum = voter.quorum_view(config);
         let min_in_sync = default_min_in_sync(config);
-        self.propose(move |image| Decision::unchanged(restarts::check(image, &quorum, id, min_in_sync))).await
+        // Without a majority, the verdict says more than an error would.
+        let check = move |image: &MetadataImage| Decision::unchanged(restarts::check(image, &quorum, id, min_in_sync));
+        voter.propose(check).await.map(|(verdict, _)| verdict)
     }
 
     pub async fn change_nodes(&self, config: &BrokerConfig, request: ChangeNodes) -> Result<Verdict, ClusterError> {

@@ -190,6 +190,7 @@ impl Voter {
             clock_watch: unproven::ClockWatch::new(clock.clone()),
             clock: clock.clone(),
             caught_up_in: None,
+            overdue_write: None,
         };
         // Not among the tasks: it ends when the last proposal is answered.
         task::spawn(proposer.run(queue));

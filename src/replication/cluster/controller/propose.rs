@@ -3,6 +3,7 @@
 //! While one entry is on its way to disk the next decisions gather, so many concurrent requests share a sync. A decision sees the records of those before it
 //! in the same entry. Nothing is answered before the entry that its answer rests on is applied.
 
+use futures_util::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -45,6 +46,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Told the offset of the image that holds the decision.
 type Complete = Box<dyn FnOnce(Result<i64, ClusterError>) + Send>;
 
+/// Ends with the offset of the image that holds an entry.
+pub(crate) type Write = BoxFuture<'static, Result<i64, ClusterError>>;
+
 /// A queued decision: given an image it decides, given an error it passes that on.
 pub(crate) type Proposal =
     Box<dyn FnOnce(Result<&MetadataImage, ClusterError>) -> Option<(Vec<Record>, Complete)> + Send>;
@@ -72,6 +76,8 @@ pub(crate) struct Proposer {
     pub commit_latency_ms: Arc<Sampled>,
     /// The term in which this leader has seen all that came before.
     pub caught_up_in: Option<u64>,
+    /// The write of an entry in that term whose proposers have stopped waiting. It may still be committed.
+    pub overdue_write: Option<Write>,
 }
 
 /// The way to the proposer. Clones share it.
@@ -193,6 +199,15 @@ impl Proposer {
     /// Succeeds when this node may decide.
     async fn prepare(&mut self) -> Result<(), ClusterError> {
         self.check_leader().await?;
+
+        // Without that entry, the request that undoes it would find nothing to do, and succeed.
+        if let Some(write) = &mut self.overdue_write {
+            let ended = in_time(write, &self.majority).await;
+            let _ = ended.map_err(|what| ClusterError::TimedOut { what: what.into() })?;
+            self.overdue_write = None;
+            self.check_leader().await?;
+        }
+
         if self.publisher.image().cluster_id().is_empty() {
             self.inheritance =
                 inheritance::newest(self.inheritance.clone(), &self.raft, &self.majority.network).await?;
@@ -272,6 +287,7 @@ impl Proposer {
             Ok(Ok(_)) => {
                 self.take_over_restore()?;
                 self.caught_up_in = Some(term);
+                self.overdue_write = None;
                 Ok(())
             }
         }
@@ -288,7 +304,7 @@ impl Proposer {
         Ok(())
     }
 
-    async fn commit(&self, mut batch: Batch) {
+    async fn commit(&mut self, mut batch: Batch) {
         // Brokers with newer metadata wait to hear of a restore.
         let restored_at_ms = (self.restored_at == Some(batch.base_offset)).then(|| self.clock.wall_ms());
         if restored_at_ms.is_some() || !batch.records.is_empty() {
@@ -313,30 +329,39 @@ impl Proposer {
         }
     }
 
-    async fn write(&self, command: Command) -> Result<i64, ClusterError> {
+    async fn write(&mut self, command: Command) -> Result<i64, ClusterError> {
         let began = Instant::now();
-        let written = tokio::select! {
-            written = tokio::time::timeout(COMMIT_TIMEOUT, self.raft.client_write(command)) => written,
-            missing = self.majority.lost() => {
-                return Err(ClusterError::TimedOut { what: format!("{missing}. The change may still take effect").into() });
+        let mut write = write_entry(self.raft.clone(), command).boxed();
+
+        match in_time(&mut write, &self.majority).await {
+            Ok(written) => written.inspect(|_| self.commit_latency_ms.record(began.elapsed().as_secs_f64() * 1000.0)),
+            Err(what) => {
+                self.overdue_write = Some(write);
+                Err(ClusterError::TimedOut { what: format!("{what}. The change may still take effect").into() })
             }
-        };
-        if matches!(written, Ok(Ok(_))) {
-            self.commit_latency_ms.record(began.elapsed().as_secs_f64() * 1000.0);
         }
-        match written {
-            Err(_) => {
-                Err(ClusterError::TimedOut { what: "committing a metadata change; it may still take effect".into() })
-            }
-            Ok(Ok(response)) => match response.data {
-                Applied::Offset(offset) => Ok(offset),
-                Applied::Refused(_) | Applied::Nothing => Err(ClusterError::Superseded),
-            },
-            Ok(Err(error)) => match error.forward_to_leader::<openraft::BasicNode>() {
-                Some(forward) => Err(not_leader(forward.leader_id)),
-                None => Err(ClusterError::Internal(error.to_string())),
-            },
-        }
+    }
+}
+
+async fn write_entry(raft: Raft, command: Command) -> Result<i64, ClusterError> {
+    match raft.client_write(command).await {
+        Ok(response) => match response.data {
+            Applied::Offset(offset) => Ok(offset),
+            Applied::Refused(_) | Applied::Nothing => Err(ClusterError::Superseded),
+        },
+        Err(error) => match error.forward_to_leader::<openraft::BasicNode>() {
+            Some(forward) => Err(not_leader(forward.leader_id)),
+            None => Err(ClusterError::Internal(error.to_string())),
+        },
+    }
+}
+
+/// The result of the write, or what it still waits for.
+async fn in_time(write: &mut Write, majority: &Majority) -> Result<Result<i64, ClusterError>, String> {
+    tokio::select! {
+        biased;
+        written = tokio::time::timeout(COMMIT_TIMEOUT, write) => written.map_err(|_| "committing a metadata change".to_owned()),
+        missing = majority.lost() => Err(missing),
     }
 }
 

@@ -73,6 +73,11 @@ impl<T> Decision<T> {
     pub fn unchanged(reply: T) -> Self {
         Self { records: Vec::new(), reply }
     }
+
+    /// Adds to the reply whether there are records.
+    pub fn noting_change(self) -> Decision<(T, bool)> {
+        Decision { reply: (self.reply, !self.records.is_empty()), records: self.records }
+    }
 }
 
 /// A Kafka error for one item of a request.

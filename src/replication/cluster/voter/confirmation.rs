@@ -1,8 +1,63 @@
 //! How the quorum's leader makes sure that it still leads, and so has the newest metadata.
 
+use std::time::Duration;
+use tokio::time::sleep;
+
 use super::Voter;
+use crate::cluster::{ClusterError, Decision, MetadataImage};
+
+/// Between two looks whether a majority has answered.
+const PAUSE: Duration = Duration::from_millis(50);
 
 impl Voter {
+    /// As [`Self::propose`]. But "there is nothing to do" also needs the majority: a leader that is cut off would
+    /// acknowledge the undoing of a change that it has never seen.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn propose_for_client<T: Send + 'static>(
+        &self,
+        decide: impl FnOnce(&MetadataImage) -> Decision<T> + Send + 'static,
+    ) -> Result<(T, i64), ClusterError> {
+        let ((reply, has_changed), offset) = self.propose(|image| decide(image).noting_change()).await?;
+        if !has_changed {
+            self.confirm_leadership().await?;
+        }
+        Ok((reply, offset))
+    }
+
+    /// Returns when no other node can lead the quorum.
+    ///
+    /// # Errors
+    /// Another node leads, or the majority is missing.
+    pub async fn confirm_leadership(&self) -> Result<(), ClusterError> {
+        let mut metrics = self.raft.metrics();
+        let confirmed = async {
+            while !self.leads_alone() {
+                // Makes Raft renew its metrics, which may be from before a pause of the process.
+                metrics.mark_unchanged();
+                self.raft.trigger().heartbeat().await.map_err(|_| ClusterError::Closed)?;
+                metrics.changed().await.map_err(|_| ClusterError::Closed)?;
+
+                let leader = metrics.borrow().current_leader;
+                if leader != Some(self.network.member) {
+                    return Err(ClusterError::NotLeader { leader: leader.map(|member| member.node_id) });
+                }
+                if self.has_quorum() {
+                    break;
+                }
+                sleep(PAUSE).await;
+            }
+            Ok(())
+        };
+
+        tokio::select! {
+            biased;
+            confirmed = confirmed => confirmed,
+            missing = self.majority.lost() => Err(ClusterError::TimedOut { what: missing.into() }),
+        }
+    }
+
     /// The offset of the newest metadata, if a majority follows this node now. After a pause of the process, Raft's
     /// metrics still say what was true before it.
     pub async fn confirmed_offset(&self) -> Option<i64> {
