@@ -1,4 +1,4 @@
-"""A leader that is moved away or stops hands over even the records that only `acks=1` has covered."""
+"""A leader that is moved away, deposed or stopped hands over even the records that only `acks=1` has covered."""
 
 import contextlib
 import threading
@@ -76,6 +76,48 @@ def test_leaders_stop_under_load_and_keep_all_records() -> None:
                 eventually("it takes writes", lambda before=before: len(writer.acknowledged) > before + 10)
                 assert leader.stop() == 0
                 cluster.restart(leader)
+        writer.check(controller)
+
+
+def test_preferred_elections_under_load_keep_all_records() -> None:
+    with Cluster(voters=1, outside=2, settings={"min.insync.replicas": 1, "auto.leader.rebalance.enable": "false"}) as cluster:
+        controller = cluster.nodes[1]
+        create(controller, "records", "2:3")
+        writer = Writer(controller)
+        writer.write(10)
+
+        # The successor stays in sync for a while, but copies nothing.
+        move(controller, [3, 2])
+        pause(cluster.nodes[3])
+        writer.write(50, padding_bytes=100_000)
+        wake = threading.Timer(1, resume, [cluster.nodes[3]])
+        wake.start()
+        tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=controller)
+        wake.join()
+
+        with writer.writing():
+            for replicas in [[2, 3], [3, 2]] * 3:
+                move(controller, replicas)
+                tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=controller)
+        assert "\tLeader: 3\t" in tool("topics", "--describe", "--topic", "records", node=controller)
+        writer.check(controller)
+
+
+def test_a_move_to_a_follower_that_lags_keeps_all_records() -> None:
+    with Cluster(voters=1, outside=2, settings={"min.insync.replicas": 1, "broker.session.timeout.ms": 120_000}) as cluster:
+        controller, _, follower = cluster.nodes.values()
+        create(controller, "records", "2:3")
+        writer = Writer(controller)
+        writer.write(10)
+
+        # The follower stays in sync for a while, but copies nothing.
+        pause(follower)
+        writer.write(50, padding_bytes=100_000)
+        wake = threading.Timer(1, resume, [follower])
+        wake.start()
+        move(controller, [3])
+        wake.join()
+
         writer.check(controller)
 
 

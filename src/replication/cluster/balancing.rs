@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
+use super::controller::drains::Undrained;
 use super::controller::drops::{DropCheck, RefusedDrops};
 use super::controller::observations::Observations;
 use super::controller::pace::Pace;
@@ -241,11 +242,12 @@ impl Rounds {
             }
         } else if !is_busy && is_settled && plan.steps.is_empty() && !plan.leaders.is_empty() {
             let elects = config.auto_leader_rebalance_enable;
+            let leaders = Arc::new(plan.leaders);
             let decide = move |newest: &MetadataImage| {
-                let records = moves::prefer(newest, &image, &plan.leaders, elects);
+                let records = moves::prefer(newest, &image, &leaders, elects);
                 Decision { reply: records.len(), records }
             };
-            let (partitions, _) = voter.propose(decide).await?;
+            let partitions = voter.drains.propose(Undrained::Skip, decide).await?;
             info!(partitions, "the balancer has changed preferred leaders");
         }
         Ok(is_busy)

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::controller::balance::{Balancer, ElectionConfig};
+use super::controller::drains::Drains;
 use super::controller::observations::Observations;
 use super::controller::orphans::Orphans;
 use super::controller::propose::{Proposals, Proposer};
@@ -139,6 +140,7 @@ pub struct Voter {
     elsewhere: Arc<Elsewhere>,
     pub sessions: Arc<Sessions>,
     pub orphans: Arc<Orphans>,
+    pub drains: Drains,
     pub observations: parking_lot::Mutex<Observations>,
     commit_latency_ms: Arc<Sampled>,
 }
@@ -221,12 +223,14 @@ impl Voter {
         };
         tasks.spawn(guard.run());
         let orphans = Arc::new(Orphans::default());
+        let drains = Drains::new(proposals.clone());
         let balancer = Balancer {
             node_id: member.node_id,
             config: elections,
             publisher: publisher.clone(),
             proposals: proposals.clone(),
             orphans: orphans.clone(),
+            drains: drains.clone(),
         };
         tasks.spawn(balancer.run());
         let formation = watch::Sender::new(Formation::Waits("its start".to_owned()));
@@ -271,6 +275,7 @@ impl Voter {
             elsewhere,
             sessions,
             orphans,
+            drains,
             observations: Default::default(),
             commit_latency_ms,
         })

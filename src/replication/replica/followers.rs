@@ -107,8 +107,8 @@ pub struct Followers {
     asked: Option<Vec<(BrokerId, i64)>>,
     /// The high watermark does not move while fewer replicas are in sync (KIP-966).
     min_in_sync: usize,
-    /// Whether a reassignment takes the leader's replica away.
-    is_leader_leaving: bool,
+    /// If a reassignment takes the leader's replica away: the end of its log when it learned that.
+    leaving_from: Option<i64>,
     /// `replica.lag.time.max.ms`
     lag_time_max: Duration,
     /// Where the current leader epoch began. A follower must have come so far before it can be in sync.
@@ -133,7 +133,7 @@ impl Followers {
             partition_epoch: state.partition_epoch,
             asked: None,
             min_in_sync: 1,
-            is_leader_leaving: state.removing().contains(&own_id),
+            leaving_from: state.removing().contains(&own_id).then_some(epoch_start_offset),
             lag_time_max,
             epoch_start_offset,
             end_offset: epoch_start_offset,
@@ -166,7 +166,7 @@ impl Followers {
         gone.iter().for_each(|id| self.lost(*id));
         self.set_owes_progress(&gone, true);
         self.isr = state.isr.clone();
-        self.is_leader_leaving = state.removing().contains(&own_id);
+        self.leaving_from = state.removing().contains(&own_id).then(|| self.leaving_from.unwrap_or(self.end_offset));
         self.note_counted_on(state);
         self.set_min_in_sync(self.min_in_sync);
         self.invariants(own_id);
@@ -396,11 +396,16 @@ impl Followers {
     }
 
     fn is_newcomer(&self, follower: &Follower, high_watermark: i64) -> bool {
-        // While the high watermark stands still, `acks=1` writes pile up behind it. They would go with the leader.
-        let needs_whole_log = self.is_leader_leaving && self.are_too_few();
+        // A newcomer can complete the reassignment. The `acks=1` writes that only the leader has would go with it.
+        let is_drained = match self.leaving_from {
+            None => true,
+            // They pile up behind a high watermark that stands still.
+            Some(_) if self.are_too_few() => self.is_recent(follower) || follower.end_offset >= self.end_offset,
+            Some(offset) => high_watermark >= offset,
+        };
 
         !self.isr.contains(&follower.id)
-            && (!needs_whole_log || self.is_recent(follower))
+            && is_drained
             && !follower.owes_progress
             && follower.end_offset >= high_watermark
             && follower.end_offset >= self.epoch_start_offset

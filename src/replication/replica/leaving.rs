@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
+use super::draining;
 use super::replicator::Replicator;
 use crate::cluster::decide::losses::Losses;
 use crate::types::TopicIdPartition;
@@ -33,6 +34,7 @@ pub(super) async fn keep(replicator: &Replicator) {
         if ids.is_empty() {
             continue;
         }
+        draining::before_leaving(replicator, &ids).await;
         match replicator.cluster.leave_isr(ids.clone()).await {
             Ok(partitions) => {
                 let now = Instant::now();
@@ -72,6 +74,7 @@ pub(super) async fn confess(replicator: &Replicator) {
         // An only replica gets its records from the bucket, and nobody else could lead.
         let image = replicator.cluster.image();
         damaged.retain(|id| image.partition(id).is_none_or(|state| state.replicas.len() > 1));
+        draining::before_leaving(replicator, &damaged).await;
         match replicator.cluster.report_losses(Losses { damaged: damaged.clone(), ..Losses::default() }).await {
             Ok(0) => {}
             Ok(partitions) => {

@@ -299,6 +299,11 @@ impl ReplicaManager {
             partition.apply_min_in_sync();
         }
         self.note_brokers(image, delta);
+        for (id, leader_epoch) in &delta.to_drain {
+            if image.partition(id).is_some_and(|state| state.leader == self.options.broker_id) {
+                self.pending_changes.drain.add((*id, *leader_epoch));
+            }
+        }
         let mut under_way = self.delete(changes.gone);
         under_way.extend(self.create(self.missing.hold(changes.new), image.offset()));
         async move {

@@ -289,6 +289,8 @@ pub struct Partition {
     replaces_all: AtomicBool,
     /// Whether a reassignment takes this replica away.
     is_leaving: AtomicBool,
+    /// The last leader epoch whose end the controller has announced.
+    drains_in: AtomicI32,
     /// Whether the quorum may make this replica leader, because it should have all records.
     is_counted_on: AtomicBool,
     /// Committed records of the leader epochs below this one may be lost.
@@ -394,6 +396,7 @@ impl Partition {
             will_be_alone: AtomicBool::new(false),
             replaces_all: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
+            drains_in: AtomicI32::new(-1),
             is_counted_on: AtomicBool::new(true),
             rewound_in: AtomicI32::new(0),
             last_lost_tail: AtomicI32::new(0),

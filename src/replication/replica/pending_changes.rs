@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use super::gathered::Gathered;
 use super::scrub::Scrubs;
 use super::stalls::Stalled;
+use crate::cluster::metadata::record::PartitionLeader;
 use crate::types::TopicIdPartition;
 
 #[derive(Debug, Default)]
@@ -25,6 +26,8 @@ pub struct PendingChanges {
     pub handover: Gathered<TopicIdPartition>,
     /// This broker leads them, and a follower must copy them anew before it can be in sync.
     pub scrubs: Scrubs,
+    /// The controller is about to depose this broker as their leader ([`super::draining`]).
+    pub drain: Gathered<PartitionLeader>,
     /// Grows when damaged records are found here, or mended. Then the leaders must hear how much this broker has.
     pub gaps: AtomicU64,
     /// Whether this broker is about to hand all its partitions over, because it stops.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::cut_off;
+use super::draining;
 use super::fetcher::{Fetcher, Following};
 use super::handover;
 use super::in_sync;
@@ -51,6 +52,7 @@ impl Replicator {
             leaving::give_way(&replicator),
             mender::keep(&replicator),
             handover::keep(&replicator),
+            draining::keep(&replicator),
             scrub::keep(&replicator.replicas),
             cut_off::keep(&replicator),
             orphans::tell(&replicator)

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::drains::{Drains, Undrained};
 use super::orphans::Orphans;
 use super::propose::Proposals;
 use crate::cluster::decide::elections;
@@ -25,6 +26,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Pause after elections that failed.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
+
+/// Leaders that have begun to drain answer `acks=1` slowly, so their elections must not wait for the next interval.
+const BALANCE_RETRY: Duration = Duration::from_secs(5);
 
 /// Brokers that run tell sooner what they have. A longer wait is worth a line in the log.
 const WARN_AFTER: Duration = Duration::from_secs(1);
@@ -60,6 +64,7 @@ pub struct Balancer {
     pub publisher: Arc<Publisher>,
     pub proposals: Proposals,
     pub orphans: Arc<Orphans>,
+    pub drains: Drains,
 }
 
 impl Balancer {
@@ -67,25 +72,24 @@ impl Balancer {
     pub async fn run(self) {
         let is_alone = |image: &MetadataImage| image.brokers().all(|broker| image.is_only_broker(broker.id));
         let interval = self.config.balance_interval.unwrap_or(Duration::MAX);
-        let mut balanced_at = Instant::now();
+        let mut next_balance = Instant::now().checked_add(interval);
         let mut told = self.orphans.news();
         let mut seen = self.publisher.image().offset();
         let mut waits = HashMap::new();
         let (mut hosts, mut must_retry) = (Hosts::default(), true);
         loop {
-            let next_balance = balanced_at.checked_add(interval);
             tokio::select! {
                 () = self.publisher.wait_applied(seen + 1) => {}
                 // The sender lives as long as `self`.
                 _ = told.changed() => {}
-                () = sleep_until(next_balance.unwrap_or(balanced_at)), if next_balance.is_some() => {}
+                () = sleep_until(next_balance.unwrap_or_else(Instant::now)), if next_balance.is_some() => {}
                 () = sleep(WARN_AFTER), if !waits.is_empty() || must_retry => {}
             }
             let image = self.publisher.image();
             seen = image.offset();
             let is_due = next_balance.is_some_and(|at| at <= Instant::now());
             if is_due {
-                balanced_at = Instant::now();
+                next_balance = Instant::now().checked_add(interval);
             }
             let leads = self.proposals.watch.leads_in().is_some();
             waits = if leads { self.elect_compared(&image, &waits).await } else { HashMap::new() };
@@ -96,8 +100,8 @@ impl Balancer {
                     self.repeat("those with most records, after others have lost theirs", elect).await;
                 }
                 self.elect_unclean(&image).await;
-                if is_due {
-                    self.repeat("preferred", |image| elections::balance(image, MOST_ELECTIONS)).await;
+                if is_due && !self.elect_preferred().await {
+                    next_balance = Instant::now().checked_add(interval.min(BALANCE_RETRY));
                 }
             }
             // Every voter notes them, because it may lead next.
@@ -203,6 +207,20 @@ impl Balancer {
         if elect(image, &self.orphans.now()).reply > 0 {
             let ends = self.orphans.settled(|| self.publisher.image(), allows).await;
             self.repeat("elected although they may lack records", move |image| elect(image, &ends)).await;
+        }
+    }
+
+    /// Returns false if some preferred replicas could lead, but do not yet.
+    async fn elect_preferred(&self) -> bool {
+        loop {
+            match self.drains.propose(Undrained::Skip, |image| elections::balance(image, MOST_ELECTIONS)).await {
+                Ok(0) => return true,
+                Ok(partitions) => tracing::info!(partitions, kind = "preferred", "partitions have other leaders"),
+                Err(error) => {
+                    tracing::debug!(%error, "some preferred replicas do not lead for now");
+                    return false;
+                }
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub(super) mod balance;
 pub mod config_rules;
+pub(super) mod drains;
 pub mod drops;
 pub(super) mod observations;
 pub(super) mod orphans;

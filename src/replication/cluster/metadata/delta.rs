@@ -7,6 +7,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::image::{MetadataImage, Topic};
+use super::record::PartitionLeader;
 use super::record::{ConfigResource, RarePartitionState};
 use crate::types::{BrokerId, TopicIdPartition};
 
@@ -20,6 +21,8 @@ pub struct Delta {
     pub partitions: BTreeSet<TopicIdPartition>,
     /// Partitions whose archive changed. Their topic may be new, or deleted since.
     pub archives: BTreeSet<TopicIdPartition>,
+    /// Leaders that are about to be deposed. A snapshot does not have them.
+    pub to_drain: BTreeSet<PartitionLeader>,
     pub configs: BTreeSet<ConfigResource>,
     /// Brokers that were registered, changed or unregistered.
     pub brokers: BTreeSet<BrokerId>,
@@ -40,6 +43,7 @@ impl Delta {
             && self.topics_deleted.is_empty()
             && self.partitions.is_empty()
             && self.archives.is_empty()
+            && self.to_drain.is_empty()
             && self.configs.is_empty()
             && self.brokers.is_empty()
             && !self.features_changed
@@ -85,6 +89,7 @@ impl Delta {
             self.partition_changed(partition);
         }
         self.archives.extend(later.archives);
+        self.to_drain.extend(later.to_drain);
         self.configs.extend(later.configs);
         self.brokers.extend(later.brokers);
         self.features_changed |= later.features_changed;

@@ -25,6 +25,9 @@ pub const VERIFIED_DROPS_SINCE: u8 = 7;
 /// The metadata remember which logs may have lost their newest committed records.
 pub const REWINDS_SINCE: u8 = 7;
 
+/// Leaders drain before an election deposes them.
+pub const DRAINS_SINCE: u8 = 7;
+
 /// What a node is told that runs an older version than the cluster has finalised.
 pub const TOO_OLD: &str =
     "the cluster has finalised its upgrade to a newer version of ottla: start that version here, too";

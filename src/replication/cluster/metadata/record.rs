@@ -319,6 +319,10 @@ pub enum Record {
     LostTailsReported {
         tails: Vec<(TopicIdPartition, LostTail)>,
     },
+    /// These leaders are about to be deposed, and should drain (`controller/drains.rs`). The image stays as it is.
+    ElectionsAnnounced {
+        leaders: Vec<PartitionLeader>,
+    },
     /// A kind that released nodes do not know. New kinds go before it.
     #[cfg(test)]
     MadeUp,
@@ -348,6 +352,7 @@ impl Record {
             | Self::LogsDoubted { .. }
             | Self::TailsDoubted { .. }
             | Self::LostTailsReported { .. } => REWINDS_SINCE,
+            Self::ElectionsAnnounced { .. } => super::format::DRAINS_SINCE,
             Self::ClusterCreated { .. }
             | Self::TopicCreated { .. }
             | Self::PartitionsAdded { .. }
@@ -377,6 +382,9 @@ impl Record {
         }
     }
 }
+
+/// The leader of a partition in one leader epoch.
+pub type PartitionLeader = (TopicIdPartition, LeaderEpoch);
 
 /// What a broker may do with its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,9 +11,11 @@ use crate::cluster::decide::plan::Usage;
 use crate::cluster::decide::rewinds::Rewind;
 use crate::cluster::decide::tails::Tail;
 use crate::cluster::metadata::balance::BALANCE_SINCE;
-use crate::cluster::metadata::format::{DISK_POLICY_SINCE, FIRST_VERSION, REWINDS_SINCE, VERIFIED_DROPS_SINCE};
+use crate::cluster::metadata::format::{
+    DISK_POLICY_SINCE, DRAINS_SINCE, FIRST_VERSION, REWINDS_SINCE, VERIFIED_DROPS_SINCE,
+};
 use crate::cluster::metadata::lost_tails::LostTail;
-use crate::cluster::metadata::record::BrokerState;
+use crate::cluster::metadata::record::{BrokerState, PartitionLeader};
 use crate::cluster::metadata::schema_ids::UsedId;
 use crate::cluster::{ApiError, ClusterError};
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
@@ -115,6 +117,8 @@ pub enum BrokerRequest {
     CommittedOffset,
     /// The default `min.insync.replicas` must be at least this.
     RaiseMinInSync(i32),
+    /// The in-sync replicas have all that these leaders have acknowledged, or will acknowledge.
+    Drained(Vec<PartitionLeader>),
 }
 
 impl BrokerRequest {
@@ -132,6 +136,7 @@ impl BrokerRequest {
             Self::UseSchemaIds(_) | Self::EndsWithTails { .. } | Self::RaiseMinInSync(_) => 7,
             Self::NoteRetention { .. } => crate::cluster::static_retention::NOTES_SINCE,
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
+            Self::Drained(_) => DRAINS_SINCE,
             Self::Usage { .. } => BALANCE_SINCE,
             Self::Shrink { .. } => VERIFIED_DROPS_SINCE,
             Self::RegisterRewound { .. }
@@ -199,6 +204,7 @@ pub enum BrokerAnswer {
     BrokersAdded,
     CommittedOffset(i64),
     MinInSyncRaised,
+    DrainsNoted,
 }
 
 impl From<ApiError> for BrokerAnswer {

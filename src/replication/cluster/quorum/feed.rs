@@ -59,6 +59,7 @@ pub fn weight(record: &Record) -> usize {
         | Record::LogsDoubted { partitions }
         | Record::TailsDoubted { partitions } => 1 + partitions.len(),
         Record::LostTailsReported { tails } => 1 + tails.len(),
+        Record::ElectionsAnnounced { leaders } => 1 + leaders.len(),
         _ => 1,
     }
 }

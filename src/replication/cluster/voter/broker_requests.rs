@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::Voter;
+use crate::cluster::controller::drains::Undrained;
 use crate::cluster::controller::sessions::PULSES_COME_WITHIN;
 use crate::cluster::decide::brokers::{self, Newcomer};
 use crate::cluster::decide::losses::{self, FoundDirectory, Lacks};
@@ -90,6 +91,10 @@ impl Voter {
                 self.sessions.note_nearly_full(id);
                 Ok(BrokerAnswer::NearlyFullNoted)
             }
+            BrokerRequest::Drained(leaders) => {
+                self.drains.note(&self.image(), leaders);
+                Ok(BrokerAnswer::DrainsNoted)
+            }
             BrokerRequest::NoteRetention { id, defaults } => {
                 let decided = self.propose(move |image| static_retention::note(image, id, &defaults)).await;
                 decided.map(|_| BrokerAnswer::RetentionNoted)
@@ -138,9 +143,10 @@ impl Voter {
                 decided.map(|(results, _)| results.map_or_else(BrokerAnswer::from, isr_changed))
             }
             BrokerRequest::Shrink { id, epoch, partition, partition_epoch } => {
-                let decided =
-                    self.propose(move |image| shrinking::complete(image, id, epoch, partition, partition_epoch)).await;
-                decided.map(|(done, _)| done.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::Shrunk))
+                let decide =
+                    move |image: &MetadataImage| shrinking::complete(image, id, epoch, partition, partition_epoch);
+                let decided = self.drains.propose(Undrained::Fail, decide).await;
+                decided.map(|done| done.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::Shrunk))
             }
             BrokerRequest::LeaveIsr { id, epoch, partitions } => {
                 let decided = self.propose(move |image| isr::leave(image, id, epoch, &partitions)).await;

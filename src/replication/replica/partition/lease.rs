@@ -10,8 +10,9 @@ use tokio::time::sleep;
 use super::{Leadership, Partition, ReplicaError};
 use crate::log::partition_log::Appended;
 use crate::replica::waiters::OffsetWait;
+use crate::types::LeaderEpoch;
 
-/// How often a waiting write looks whether the doubt has ended.
+/// How often a waiting write looks whether it still needs the followers.
 const DOUBT_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Partition {
@@ -21,9 +22,16 @@ impl Partition {
     /// # Errors
     /// Another broker leads or has led meanwhile, and may not have the records.
     pub fn confirm_written(&self, appended: &Appended) -> Result<OffsetWait, ReplicaError> {
+        Ok(match self.needs_followers(appended)? {
+            true => self.progress.committed.wait_for(appended.last_offset + 1),
+            false => OffsetWait::Passed,
+        })
+    }
+
+    fn needs_followers(&self, appended: &Appended) -> Result<bool, ReplicaError> {
         let leadership = self.leadership.read();
         if leadership.replicas <= 1 {
-            return Ok(OffsetWait::Passed);
+            return Ok(false);
         }
         self.check(&leadership, -1)?;
 
@@ -34,11 +42,11 @@ impl Partition {
             return Err(self.not_leader());
         }
 
-        // A reassignment or a stop can depose this leader at any moment, and its successor may lack these records.
-        let hands_over =
-            self.is_leaving.load(Ordering::Acquire) || self.pending_changes.is_stopping.load(Ordering::SeqCst);
-        let must_wait = self.may_have_successor() || (hands_over && self.can_commit(&leadership));
-        Ok(if must_wait { self.progress.committed.wait_for(end_offset) } else { OffsetWait::Passed })
+        // A reassignment, an election or a stop can depose this leader at any moment. Its successor may lack these records.
+        let hands_over = self.is_leaving.load(Ordering::Acquire)
+            || self.drains_in.load(Ordering::SeqCst) == leadership.leader_epoch
+            || self.pending_changes.is_stopping.load(Ordering::SeqCst);
+        Ok(self.may_have_successor() || (hands_over && self.can_commit(&leadership)))
     }
 
     fn can_commit(&self, leadership: &Leadership) -> bool {
@@ -55,15 +63,21 @@ impl Partition {
         }
     }
 
+    /// From now on, `acks=1` waits for the in-sync replicas in this leader epoch. The wait is for the earlier writes.
+    pub(in crate::replica) fn drain(&self, leader_epoch: LeaderEpoch) -> OffsetWait {
+        self.drains_in.fetch_max(leader_epoch, Ordering::SeqCst);
+        self.written_is_copied()
+    }
+
     /// The other end of the wait from [`Self::confirm_written`]. With too few in-sync replicas, nothing is committed.
     ///
     /// # Errors
     /// As there.
     pub async fn until_confirmed(&self, appended: &Appended) -> Result<(), ReplicaError> {
-        while self.may_have_successor() {
+        while self.needs_followers(appended)? {
             sleep(DOUBT_INTERVAL).await;
         }
-        self.confirm_written(appended)?.done().await
+        Ok(())
     }
 
     fn may_have_successor(&self) -> bool {
@@ -185,6 +199,39 @@ mod tests {
 
         assert!(leader.is_acknowledged(kept));
         assert!(!leader.is_acknowledged(replaced), "the record at this offset is not from epoch 0");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_drains_needs_the_followers_until_its_epoch_ends() {
+        let leader = Leader::new(3);
+        let before = leader.write().unwrap();
+        assert!(leader.1.drain(0).done().now_or_never().is_none());
+
+        let after = leader.write().unwrap();
+        leader.followers_fetch(before + 1);
+        assert!(!leader.is_acknowledged(after));
+
+        leader.1.set_leadership(&led_by(ME, 2, 3, 3));
+        assert!(leader.is_acknowledged(after));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_stops_waiting_when_too_few_replicas_are_left_to_commit_it() {
+        let leader = Leader::new(2);
+        let mut config = (*leader.1.config()).clone();
+        config.min_insync_replicas = 2;
+        leader.1.set_config(Arc::new(config));
+        drop(leader.1.drain(0));
+
+        let offset = leader.write().unwrap();
+        let appended =
+            Appended { base_offset: offset, last_offset: offset, leader_epoch: 0, duplicate_timestamp_ms: None };
+        let mut waiting = Box::pin(leader.1.until_confirmed(&appended));
+        assert!(waiting.as_mut().now_or_never().is_none());
+
+        leader.1.set_leadership(&led_by(ME, 0, 3, 1));
+        advance(DOUBT_INTERVAL * 2).await;
+        assert_eq!(waiting.now_or_never(), Some(Ok(())));
     }
 
     #[tokio::test(start_paused = true)]

@@ -40,10 +40,10 @@ pub async fn handle(
         .with_error_message(None);
     let wishes: Vec<Reassignment> = request.topics.iter().flat_map(wishes).collect();
     let checks = check_all(broker, &wishes).await;
-    let wishes: Vec<_> =
+    let wishes: Arc<[_]> =
         wishes.into_iter().zip(&checks).filter(|(_, check)| check.is_ok()).map(|(wish, _)| wish).collect();
     let (node, allows_unclean) = (broker.id, broker.config().topic_defaults.unclean_leader_election_enable);
-    let proposal = broker.cluster.propose(move |image| {
+    let proposal = broker.cluster.propose_draining(move |image| {
         let allowed = Permissions {
             replication_factor: allow_change,
             unclean: &|topic| elections::allows_unclean(image, topic, node, allows_unclean),

@@ -40,7 +40,8 @@ pub async fn handle(
         Election::Unclean => broker.cluster.ends_of_orphans().await,
         Election::Preferred | Election::Online => Arc::default(),
     };
-    let proposal = broker.cluster.propose(move |image| elections::elect(image, election, topics.as_deref(), &ends));
+    let proposal =
+        broker.cluster.propose_draining(move |image| elections::elect(image, election, topics.as_deref(), &ends));
     match within(deadline(request.timeout_ms), proposal).await {
         Ok(elected) => ElectLeadersResponse::default().with_replica_election_results(
             elected

@@ -1,0 +1,227 @@
+//! An election that deposes a healthy leader must not lose what `acks=1` has acknowledged. So the controller announces
+//! it first, and the leader drains: from then on its `acks=1` writes wait for the in-sync replicas, and it reports when
+//! these have the earlier writes too (`replica/draining.rs`).
+
+use std::collections::HashMap;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use super::propose::Proposals;
+use crate::cluster::metadata::format::DRAINS_SINCE;
+use crate::cluster::metadata::record::{PartitionLeader, Record};
+use crate::cluster::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
+use crate::cluster::{Cluster, ClusterError, Decision, MetadataImage, Part};
+use crate::types::TopicIdPartition;
+
+/// What becomes of a decision if a leader does not drain in time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Undrained {
+    /// A person has asked, perhaps because that leader is sick.
+    Depose,
+    /// Nothing of the decision happens.
+    Fail,
+    /// Only the elections of other partitions happen. The decision must have no other records.
+    Skip,
+}
+
+impl Undrained {
+    /// Healthy leaders need a few milliseconds. Whoever can try again must not hold up other work for long.
+    fn patience(self) -> Duration {
+        match self {
+            Self::Depose => Duration::from_secs(3),
+            Self::Fail | Self::Skip => Duration::from_millis(500),
+        }
+    }
+}
+
+/// When each leader has last reported.
+type Reports = HashMap<PartitionLeader, Instant>;
+
+/// Clones share it.
+#[derive(Clone)]
+pub struct Drains {
+    proposals: Proposals,
+    /// Only in memory: the next controller announces again.
+    reports: watch::Sender<Reports>,
+}
+
+/// The end of one attempt to decide.
+enum Step<T> {
+    Decided(T),
+    Announced(Vec<PartitionLeader>),
+    GivenUp,
+}
+
+impl Drains {
+    pub fn new(proposals: Proposals) -> Self {
+        Self { proposals, reports: watch::Sender::default() }
+    }
+
+    pub fn note(&self, image: &MetadataImage, leaders: Vec<PartitionLeader>) {
+        let now = Instant::now();
+        self.reports.send_modify(|reports| {
+            reports.extend(leaders.into_iter().map(|leader| (leader, now)));
+            reports.retain(|(id, epoch), _| image.partition(id).is_some_and(|state| state.leader_epoch == *epoch));
+        });
+    }
+
+    /// As [`Proposals::propose`], but the leaders that the decision deposes drain first.
+    ///
+    /// # Errors
+    /// As there. [`ClusterError::TimedOut`] also if a leader is kept because it has not drained.
+    pub async fn propose<T: Send + 'static>(
+        &self,
+        undrained: Undrained,
+        decide: impl Fn(&MetadataImage) -> Decision<T> + Clone + Send + 'static,
+    ) -> Result<T, ClusterError> {
+        let began = Instant::now();
+        let deadline = began + undrained.patience();
+        let mut reports = self.reports.subscribe();
+        // An older report proves nothing: with too few in-sync replicas, `acks=1` has not waited since.
+        let has_drained = move |reports: &Reports, leader: &PartitionLeader| reports.get(leader) >= Some(&began);
+
+        // While some leaders drain, further partitions can become ready for an election.
+        loop {
+            let (decide, known) = (decide.clone(), reports.clone());
+            let overdue = (Instant::now() >= deadline).then_some(undrained);
+            let attempt = move |image: &MetadataImage| {
+                let decision = decide(image);
+                next_step(image, decision, |leader| has_drained(&known.borrow(), leader), overdue)
+            };
+
+            match self.proposals.propose(attempt).await?.0 {
+                Step::Decided(reply) => return Ok(reply),
+                Step::Announced(leaders) => {
+                    let has_all = |reports: &Reports| leaders.iter().all(|leader| has_drained(reports, leader));
+                    let _ = timeout_at(deadline, reports.wait_for(has_all)).await;
+                }
+                Step::GivenUp => {
+                    return Err(ClusterError::TimedOut { what: "leaders to hand over their newest records".into() });
+                }
+            }
+        }
+    }
+}
+
+/// `overdue` is set once the leaders have had their time.
+fn next_step<T>(
+    image: &MetadataImage,
+    Decision { mut records, reply }: Decision<T>,
+    has_drained: impl Fn(&PartitionLeader) -> bool,
+    overdue: Option<Undrained>,
+) -> Decision<Step<T>> {
+    let undrained = |record: &Record| deposed_by(image, record).filter(|leader| !has_drained(leader));
+    let leaders: Vec<_> = records.iter().filter_map(undrained).collect();
+    if leaders.is_empty() || image.format_version() < DRAINS_SINCE {
+        return Decision { records, reply: Step::Decided(reply) };
+    }
+
+    match overdue {
+        None => Decision {
+            records: vec![Record::ElectionsAnnounced { leaders: leaders.clone() }],
+            reply: Step::Announced(leaders),
+        },
+        Some(Undrained::Depose) => {
+            tracing::warn!(
+                partitions = leaders.len(),
+                "leaders are replaced although they have not handed over their newest records. Writes with acks=1 can be lost"
+            );
+            Decision { records, reply: Step::Decided(reply) }
+        }
+        Some(Undrained::Fail) => Decision::unchanged(Step::GivenUp),
+        Some(Undrained::Skip) => {
+            records.retain(|record| undrained(record).is_none());
+            Decision { records, reply: Step::GivenUp }
+        }
+    }
+}
+
+fn deposed_by(image: &MetadataImage, record: &Record) -> Option<PartitionLeader> {
+    let Record::PartitionChanged { topic_id, partition, state } = record else { return None };
+    let id = TopicIdPartition { topic_id: *topic_id, partition: *partition };
+    let before = image.partition(&id).filter(|before| before.has_leader() && before.leader != state.leader)?;
+    Some((id, before.leader_epoch))
+}
+
+impl Cluster {
+    /// As [`Self::propose`], for what a person has asked for and may depose leaders.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn propose_draining<T: Send + 'static>(
+        &self,
+        decide: impl Fn(&MetadataImage) -> Decision<T> + Clone + Send + 'static,
+    ) -> Result<T, ClusterError> {
+        let voter = match self.part() {
+            Part::Voter(voter) if self.is_leader() => voter,
+            // It says why this node cannot decide.
+            _ => return self.propose(decide).await,
+        };
+
+        let noting = move |image: &MetadataImage| decide(image).noting_change();
+        let (reply, has_changed) = voter.drains.propose(Undrained::Depose, noting).await?;
+        if !has_changed {
+            voter.confirm_leadership().await?;
+        }
+        Ok(reply)
+    }
+
+    /// # Errors
+    /// If the quorum has no leader for long.
+    pub async fn report_drained(&self, leaders: Vec<PartitionLeader>) -> Result<(), ClusterError> {
+        match self.ask_leader(BrokerRequest::Drained(leaders)).await? {
+            BrokerAnswer::DrainsNoted => Ok(()),
+            other => Err(refusal(other)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::cluster::metadata::apply::apply;
+    use crate::cluster::metadata::format::FEATURE;
+    use crate::cluster::metadata::record::Replicas;
+    use crate::cluster::{Delta, PartitionState};
+
+    const TOPIC: Uuid = Uuid::from_u128(7);
+
+    fn led_by(leader: i32) -> PartitionState {
+        let replicas = Replicas::from_iter([1, 2]);
+        PartitionState { leader, ..PartitionState::new(replicas.clone(), replicas).unwrap() }
+    }
+
+    fn election(partition: i32) -> Record {
+        Record::PartitionChanged { topic_id: TOPIC, partition, state: led_by(2) }
+    }
+
+    /// What is written for the elections of two partitions, of which only the first has drained.
+    fn written(format_version: u8, overdue: Option<Undrained>) -> Vec<Record> {
+        let mut image = MetadataImage::default();
+        let before = [
+            Record::FeatureLevelChanged { name: FEATURE.into(), level: format_version.into() },
+            Record::TopicCreated { id: TOPIC, name: "t".into(), partitions: vec![led_by(1), led_by(1)] },
+        ];
+        apply(&mut image, &before, &mut Delta::default()).unwrap();
+
+        let decision = Decision { records: vec![election(0), election(1)], reply: () };
+        next_step(&image, decision, |(id, _)| id.partition == 0, overdue).records
+    }
+
+    #[test]
+    fn only_a_person_deposes_a_leader_that_has_not_drained() {
+        let leaders = vec![(TopicIdPartition { topic_id: TOPIC, partition: 1 }, 0)];
+        assert_eq!(written(DRAINS_SINCE, None), [Record::ElectionsAnnounced { leaders }]);
+        assert_eq!(written(DRAINS_SINCE, Some(Undrained::Fail)), []);
+        assert_eq!(written(DRAINS_SINCE, Some(Undrained::Skip)), [election(0)]);
+        assert_eq!(written(DRAINS_SINCE, Some(Undrained::Depose)), [election(0), election(1)]);
+    }
+
+    #[test]
+    fn older_nodes_get_no_announcement() {
+        assert_eq!(written(DRAINS_SINCE - 1, None), [election(0), election(1)]);
+    }
+}
