@@ -84,6 +84,16 @@ impl Change {
     }
 }
 
+/// Ends when the user leaves. A change that still waits for the quorum is then not tried again, because the user may
+/// undo it through another node.
+struct Presence<'a>(&'a Visit);
+
+impl Drop for Presence<'_> {
+    fn drop(&mut self) {
+        self.0.context.connection.note_end();
+    }
+}
+
 /// The only way to make a change. A read-only console still shows previews, for their command lines.
 pub async fn make(visit: &Visit, plan: BoxFuture<'_, Result<Plan, Fault>>, is_dry_run: bool) -> Result<Change, Fault> {
     let read_only = "the console is read-only: use the command line, or set ottla.console=write";
@@ -102,6 +112,7 @@ pub async fn make(visit: &Visit, plan: BoxFuture<'_, Result<Plan, Fault>>, is_dr
         return Err(FaultKind::Conflict.because(why));
     }
     let context = visit.context.clone();
+    let _presence = Presence(visit);
     // In a task of its own: a user who leaves must not leave half a change, or one that the log lacks.
     let made = tokio::spawn(async move {
         let result = work.await;

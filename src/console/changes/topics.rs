@@ -5,6 +5,7 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{Reassignab
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest,
     DeleteTopicsRequest,
@@ -92,6 +93,7 @@ pub async fn delete(visit: &Visit, name: String) -> Result<Plan, Fault> {
     if !visit.access().shows(Operation::Delete, Resource::Cluster) {
         visit.require(Operation::Delete, Resource::Topic(&name))?;
     }
+    let topic_id = visit.topic(Operation::Describe, &name)?.id;
     let page = topics::describe(visit, name.clone()).await?;
     let (row, mut change) = (page.row, Change::dangerous(format!("Delete topic {name}")));
     let note = if row.unknown > 0 { "and those of the partitions that do not answer" } else { "" };
@@ -103,9 +105,12 @@ pub async fn delete(visit: &Visit, name: String) -> Result<Plan, Fault> {
     change.warnings.extend((row.rates.records_in_per_second > 0.0).then(|| "Producers write to it.".to_owned()));
     change.blocked = row.internal.then(|| "the broker keeps its own state there: use the command line".to_owned());
     change.command = Command::tool(visit, "topics").flag("delete").option("topic", pattern(&name)).text();
-    let request = DeleteTopicsRequest::default().with_topic_names(vec![topic_name(name)]).with_timeout_ms(TIMEOUT_MS);
+
+    // By id, because a request that waits for the quorum may arrive when another topic has the name.
+    let topic = DeleteTopicState::default().with_name(None).with_topic_id(topic_id);
+    let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
     Ok(change.by(visit, |visit| async move {
-        let result = only(visit.client.call(5, &request).await?.responses)?;
+        let result = only(visit.client.call(6, &request).await?.responses)?;
         check(result.error_code, result.error_message.as_deref())
     }))
 }

@@ -9,6 +9,7 @@ use kafka_protocol::protocol::{Decodable, Request};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -74,10 +75,12 @@ pub struct Caller<'a> {
     pub client: Option<SocketAddr>,
     pub client_id: &'a str,
     pub principal: Option<&'a Principal>,
+    /// Set when the client's connection has ended.
+    pub is_gone: Option<&'a AtomicBool>,
 }
 
 impl Caller<'_> {
-    pub const NODE: Self = Self { client: None, client_id: "", principal: None };
+    pub const NODE: Self = Self { client: None, client_id: "", principal: None, is_gone: None };
 }
 
 /// The order of the variants is part of the format: add new ones at the end.
@@ -123,7 +126,7 @@ impl LeaderChannel {
             body: body.to_vec(),
         };
         let message = passed.encode(caller.principal).ok()?;
-        let answer = self.answer(&message, Instant::now() + PATIENCE).await?;
+        let answer = self.answer(&message, caller, Instant::now() + PATIENCE).await?;
         match R::Response::decode(&mut Bytes::from(answer), api_version) {
             Ok(response) => Some(response),
             Err(error) => {
@@ -170,8 +173,15 @@ impl LeaderChannel {
 
     /// Asks until there is an answer. A leader that dies may already have carried out the request. Then the next leader's answer shows that, as with Kafka's
     /// brokers.
-    async fn answer(&self, message: &[u8], deadline: Instant) -> Option<Vec<u8>> {
+    async fn answer(&self, message: &[u8], caller: Caller<'_>, deadline: Instant) -> Option<Vec<u8>> {
+        let mut is_retry = false;
         loop {
+            if std::mem::replace(&mut is_retry, true) && caller.is_gone.is_some_and(|gone| gone.load(Ordering::Acquire))
+            {
+                // The client may have undone the request by now, and a retry could overtake that. Nobody needs an
+                // answer either, so this waits to be dropped with the rest of the connection.
+                return std::future::pending().await;
+            }
             if self.cluster.is_leader() || self.cluster.leads_nobody() {
                 return None;
             }

@@ -9,6 +9,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use thiserror::Error;
 
 use super::Broker;
@@ -125,7 +126,15 @@ impl LocalClient {
         let failed = |error: tokio::task::JoinError| CloseReason::Internal(error.to_string());
         let memory = Arc::new(self.clients.memory.reserve(frame.len()).await);
         let begun = self.clients.dispatcher.begin(&self.connection, frame, memory);
-        let reply = tokio::spawn(begun.outcome).await.map_err(failed)??;
+        let connection = Arc::clone(&self.connection);
+        let outcome = async move {
+            tokio::select! {
+                biased;
+                outcome = begun.outcome => outcome,
+                () = abandoned(&connection) => Err(CloseReason::Internal("the user has left".to_owned())),
+            }
+        };
+        let reply = tokio::spawn(outcome).await.map_err(failed)??;
         let bytes = match reply {
             None => None,
             // Records may have to come from a file.
@@ -188,6 +197,18 @@ impl LocalClient {
 
     fn scope(&self) -> Scope {
         self.clients.broker.scope(&self.connection)
+    }
+}
+
+/// Returns a while after the connection's end. Until then, its requests go on as on a socket.
+async fn abandoned(connection: &Connection) {
+    const GRACE: Duration = Duration::from_secs(10);
+    loop {
+        let had_ended = connection.has_ended();
+        tokio::time::sleep(GRACE).await;
+        if had_ended {
+            return;
+        }
     }
 }
 

@@ -52,6 +52,30 @@ pub struct ApiRow {
     pub handler: Handler,
 }
 
+/// The requests that do harm if they come late, for example after a pause of the process. Their client may have created
+/// the topic again or revoked the right by then, through another node.
+const fn needs_client(key: ApiKey) -> bool {
+    matches!(
+        key,
+        ApiKey::WriteTxnMarkers
+            | ApiKey::DeleteTopics
+            | ApiKey::DeleteRecords
+            | ApiKey::AlterConfigs
+            | ApiKey::IncrementalAlterConfigs
+            | ApiKey::AlterPartitionReassignments
+            | ApiKey::UnregisterBroker
+            | ApiKey::CreateAcls
+            | ApiKey::DeleteAcls
+            | ApiKey::AlterUserScramCredentials
+            | ApiKey::DeleteGroups
+            | ApiKey::OffsetDelete
+            | ApiKey::AlterShareGroupOffsets
+            | ApiKey::DeleteShareGroupOffsets
+            // It carries the calls, with the changes of the console and the registry.
+            | ApiKey::DescribeCluster
+    )
+}
+
 /// After the versions, each row says what the API [`Needs`].
 macro_rules! row {
     // A handler returns its response; `reply` does the rest. The last argument is one of [`Refusals`].
@@ -75,7 +99,7 @@ macro_rules! row {
             first_current: schema::first_current(ApiKey::$key),
             max_version: $max,
             overlaps: false,
-            needs_client: false,
+            needs_client: needs_client(ApiKey::$key),
             handler: |broker, context, $body| {
                 Box::pin(async move {
                     let ($broker, $context) = (&broker, &context);
@@ -116,7 +140,7 @@ macro_rules! own_row {
             first_current: schema::first_current(ApiKey::$key),
             max_version: $max,
             overlaps: false,
-            needs_client: false,
+            needs_client: needs_client(ApiKey::$key),
             handler: |broker, context, body| Box::pin($handler(broker, context, body)),
         }
     };
@@ -169,17 +193,14 @@ pub static APIS: &[ApiRow] = &[
     ),
     row!(AddOffsetsToTxn, BROKERS, 0..=4, ByHandler, AddOffsetsToTxnRequest, transactions::add_offsets_to_txn::handle),
     row!(EndTxn, BROKERS, 0..=5, ByHandler, EndTxnRequest, transactions::end_txn::handle),
-    ApiRow {
-        needs_client: true,
-        ..row!(
-            WriteTxnMarkers,
-            BROKERS,
-            1..=2,
-            Cluster(&[Alter, ClusterAction], Each),
-            WriteTxnMarkersRequest,
-            transactions::write_txn_markers::handle
-        )
-    },
+    row!(
+        WriteTxnMarkers,
+        BROKERS,
+        1..=2,
+        Cluster(&[Alter, ClusterAction], Each),
+        WriteTxnMarkersRequest,
+        transactions::write_txn_markers::handle
+    ),
     row!(
         TxnOffsetCommit,
         BROKERS,

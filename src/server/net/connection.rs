@@ -23,7 +23,8 @@ use super::http::{self, HttpService, Stream};
 use super::outbox::Outbox;
 use super::request_memory::RequestMemory;
 use super::settings::{
-    CLOSING_FLUSH, LOGIN_TIME, MAX_IN_FLIGHT, MAX_UNSENT_BYTES, MIN_REPLY_BYTES_PER_SECOND, ORPHAN_TIME,
+    CLIENT_CHECK_INTERVAL, CLOSING_FLUSH, LOGIN_TIME, MAX_IN_FLIGHT, MAX_UNSENT_BYTES, MIN_REPLY_BYTES_PER_SECOND,
+    ORPHAN_TIME,
 };
 use super::socket::Socket;
 use super::telemetry::ListenerMetrics;
@@ -152,6 +153,7 @@ where
         return Ended::Http(http::rewound(driver.stream, read.into()));
     }
     driver.stream.say_end();
+    driver.connection.note_end();
     driver.orphan(&ended);
     ended
 }
@@ -213,6 +215,8 @@ struct Driver<S> {
     muted_until: Option<Instant>,
     /// `None` once the client has logged in, or if it need not.
     login_by: Option<Instant>,
+    /// When to look whether the client has gone, while a request runs that needs it. Nothing is read meanwhile.
+    client_check_at: Option<Instant>,
     timer: Pin<Box<Sleep>>,
 }
 
@@ -239,11 +243,17 @@ impl<S: AsyncRead + Socket> Driver<S> {
             last_moved: now,
             muted_until: None,
             login_by,
+            client_check_at: None,
             timer,
         }
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Ended> {
+        // After a pause of the process, a request must know this before it goes on.
+        if self.blocked && self.client_check_at.is_some() && self.stream.is_closed() {
+            self.connection.note_end();
+        }
+
         let slots = self.slots.len();
         for index in 0..slots {
             self.poll_slot(index, cx);
@@ -332,7 +342,10 @@ impl<S: AsyncRead + Socket> Driver<S> {
                 self.end_of_input = true;
                 return;
             }
-            Ok(begun) => SlotState::Running { outcome: begun.outcome, overlaps_after: begun.overlaps_after },
+            Ok(begun) => {
+                self.client_check_at = begun.needs_client.then(|| Instant::now() + CLIENT_CHECK_INTERVAL);
+                SlotState::Running { outcome: begun.outcome, overlaps_after: begun.overlaps_after }
+            }
             Err(panic) => SlotState::Done(Err(panicked(&*panic))),
         };
         self.slots.push_back(Slot { state, memory: Some(memory) });
@@ -471,8 +484,15 @@ impl<S: AsyncRead + Socket> Driver<S> {
         }
         let busy = !self.slots.is_empty() && self.outbox.is_empty();
         let idle = self.shared.max_idle.filter(|_| !busy).map(|max_idle| self.last_moved + max_idle);
-        let all =
-            [idle, self.frames.body_deadline(), self.unread_deadline(), self.unpin_at, self.muted_until, self.login_by];
+        let all = [
+            idle,
+            self.frames.body_deadline(),
+            self.unread_deadline(),
+            self.unpin_at,
+            self.muted_until,
+            self.login_by,
+            self.client_check_at,
+        ];
         all.into_iter().flatten().min().unwrap_or_else(never)
     }
 
@@ -492,6 +512,12 @@ impl<S: AsyncRead + Socket> Driver<S> {
     fn overdue(&mut self, now: Instant) -> Option<Ended> {
         if let Some((ended, _)) = self.ending.take() {
             return Some(ended);
+        }
+        if self.client_check_at.take_if(|at| *at <= now).is_some() && self.blocked {
+            if self.stream.is_closed() {
+                return Some(Ended::ByClient);
+            }
+            self.client_check_at = Some(now + CLIENT_CHECK_INTERVAL);
         }
         if self.unpin_at.take_if(|at| *at <= now).is_some() {
             self.outbox.unpin();

@@ -40,6 +40,9 @@ pub const MIN_REPLY_BYTES_PER_SECOND: u64 = 32 * 1024;
 /// How long the last replies may take when a connection closes.
 pub const CLOSING_FLUSH: Duration = Duration::from_secs(5);
 
+/// How often a connection looks whether its client has gone, while a request runs that needs the client.
+pub const CLIENT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
 /// How long requests continue after their client has gone. Kafka finishes what it has begun. A fetch or rebalance that
 /// only waits ends after this time.
 pub const ORPHAN_TIME: Duration = Duration::from_secs(10);

@@ -71,7 +71,12 @@ impl StreamsTopics {
             let quota = broker.quotas.mutations(context, true).quota();
             tokio::spawn(async move {
                 let names: Vec<TopicName> = wanted.iter().map(|topic| topic.name.clone()).collect();
-                let caller = Caller { client: Some(client), client_id: &client_id, principal: principal.as_deref() };
+                let caller = Caller {
+                    client: Some(client),
+                    client_id: &client_id,
+                    principal: principal.as_deref(),
+                    is_gone: None,
+                };
                 let created = ask(&broker, caller, wanted, quota).await;
                 broker.streams_topics.note(&names, created, memory);
             });

@@ -55,6 +55,7 @@ pub struct Connection {
     software: RwLock<Option<(ClientSoftware, Counted)>>,
     /// How long the client must wait for its quotas, in milliseconds, until the connection's task has seen it.
     mute_ms: AtomicU64,
+    has_ended: AtomicBool,
 }
 
 impl Connection {
@@ -62,7 +63,17 @@ impl Connection {
         let activity = Activity::default();
         let (principal, login) = (ArcSwap::new(Principal::anonymous()), OnceLock::new());
         let (software, mute_ms) = (RwLock::new(None), AtomicU64::new(0));
-        Self { id, listener, client_address, local_address, activity, principal, login, software, mute_ms }
+        let has_ended = AtomicBool::new(false);
+        Self { id, listener, client_address, local_address, activity, principal, login, software, mute_ms, has_ended }
+    }
+
+    /// Tells the requests that still run that nobody waits for them.
+    pub fn note_end(&self) {
+        self.has_ended.store(true, Ordering::Release);
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Acquire)
     }
 
     /// Who the client is. Changes when it logs in.
@@ -149,7 +160,7 @@ impl RequestContext {
     /// For a request that this one makes necessary.
     pub fn caller(&self) -> Caller<'_> {
         let (client, principal) = (Some(self.connection.client_address), self.principal.as_deref());
-        Caller { client, client_id: &self.client_id, principal }
+        Caller { client, client_id: &self.client_id, principal, is_gone: Some(&self.connection.has_ended) }
     }
 
     /// Records that this request, or the part of it that concerns `subject` (a partition or a group), is refused, and

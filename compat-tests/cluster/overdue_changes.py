@@ -1,0 +1,183 @@
+"""A client undoes a change that it has given up on. If it hears of success, that change must not take effect later."""
+
+import contextlib
+import http.client
+import pathlib
+import select
+import time
+from typing import Any
+
+from deposed import LONG_SESSIONS, REQUEST_TIMED_OUT
+from nodes import Cluster, Node, pause, resume, tool, until
+from quorum import leader, until_known
+from raw_batches import ask
+from runner import Schedule
+from wire.connection import Connection
+
+ALTER = ("IncrementalAlterConfigs", 1)
+TOPIC_RESOURCE = 2
+SET = 0
+DELETE = 1
+DYNAMIC_TOPIC_CONFIG = 1
+
+
+def retention_change(topic: str, value: str | None) -> dict[str, Any]:
+    """Without a value, the request deletes the key."""
+    change = {"Name": "retention.ms", "ConfigOperation": DELETE if value is None else SET, "Value": value}
+    return {"Resources": [{"ResourceType": TOPIC_RESOURCE, "ResourceName": topic, "Configs": [change]}]}
+
+
+def error_of(answer: dict[str, Any]) -> int:
+    return int(answer["Responses"][0]["ErrorCode"])
+
+
+def change_retention(node: Node, topic: str, value: str | None) -> int:
+    """Returns the error code. Unlike a client library, this never retries."""
+    return error_of(ask(node, *ALTER, retention_change(topic, value)))
+
+
+def begin_change(node: Node, topic: str, value: str) -> Connection:
+    connection = Connection(node.bootstrap)
+    connection.send(*ALTER, retention_change(topic, value))
+    return connection
+
+
+def retention(node: Node, topic: str) -> str | None:
+    """The topic's own value, if it has one."""
+    resource = {"ResourceType": TOPIC_RESOURCE, "ResourceName": topic, "ConfigurationKeys": ["retention.ms"]}
+    [config] = ask(node, "DescribeConfigs", 4, {"Resources": [resource]})["Results"][0]["Configs"]
+    return config["Value"] if config["ConfigSource"] == DYNAMIC_TOPIC_CONFIG else None
+
+
+def create_topics(cluster: Cluster, *topics: str) -> None:
+    for topic in topics:
+        tool("topics", "--create", "--topic", topic, node=cluster.nodes[1])
+    for node in cluster.nodes.values():
+        until_known(node, set(topics))
+
+
+def leader_and_followers(cluster: Cluster) -> list[Node]:
+    first = leader(cluster)
+    return [first, *(node for node in cluster.nodes.values() if node is not first)]
+
+
+def is_stopped(node: Node) -> bool:
+    threads = pathlib.Path(f"/proc/{node.process.pid}/task").glob("*/status")
+    return all("State:\tT" in status.read_text() for status in threads)
+
+
+def apply_earlier_changes(node: Node) -> None:
+    """A node has applied all earlier changes when it confirms a new one."""
+    until("a new change is committed", lambda: change_retention(node, "marker", "123456789") == 0)
+
+
+@Schedule(seconds=15)
+def test_an_overdue_change_is_not_undone_while_it_can_still_commit() -> None:
+    with Cluster(settings=LONG_SESSIONS) as cluster:
+        create_topics(cluster, "records", "marker")
+        node, stopped, paused = leader_and_followers(cluster)
+        assert stopped.stop() == 0
+        apply_earlier_changes(node)
+        pause(paused)
+
+        assert change_retention(node, "records", "1000") == REQUEST_TIMED_OUT
+        assert change_retention(node, "records", None) != 0, "the key counts as deleted, but the change that sets it can still commit"
+
+        resume(paused)
+        until("the key is deleted", lambda: change_retention(node, "records", None) == 0)
+        apply_earlier_changes(node)
+        assert retention(node, "records") is None
+
+
+def test_an_overdue_change_of_a_client_that_has_left_does_not_overtake_a_later_one() -> None:
+    # For each topic, chance would decide which of its two requests reaches the new leader first.
+    topics = [f"records-{number}" for number in range(10)]
+    with Cluster(settings=LONG_SESSIONS) as cluster, contextlib.ExitStack() as connections:
+        create_topics(cluster, *topics, "marker")
+        *killed, node = leader_and_followers(cluster)
+        for voter in killed:
+            voter.kill()
+
+        abandoned = [begin_change(node, topic, "1000") for topic in topics]
+        # Nothing shows that the broker has read the requests, or has seen the connections end.
+        time.sleep(1)
+        for connection in abandoned:
+            connection.close()
+        time.sleep(1)
+
+        waiting = {}
+        for topic in topics:
+            waiting[topic] = connections.enter_context(contextlib.closing(begin_change(node, topic, "-1")))
+            # The broker retries at fixed intervals. This spreads the requests over such an interval.
+            time.sleep(0.013)
+
+        # A broker works on an abandoned request for 10 s.
+        for voter in killed:
+            voter.start()
+        for topic, connection in waiting.items():
+            if error_of(connection.receive(*ALTER, 60)) != 0:
+                until("the later change succeeds", lambda topic=topic: change_retention(node, topic, "-1") == 0)
+
+        # An abandoned request would have its next try in this time.
+        time.sleep(1)
+        apply_earlier_changes(node)
+        overtaken = {topic: value for topic in topics if (value := retention(node, topic)) != "-1"}
+        assert not overtaken, f"abandoned requests have replaced later ones: {overtaken}"
+
+
+def test_a_paused_node_drops_the_overdue_deletion_of_a_client_that_has_left() -> None:
+    with Cluster(voters=1, outside=1, settings=LONG_SESSIONS) as cluster:
+        create_topics(cluster, "records", "marker")
+        node, paused = cluster.nodes.values()
+        with contextlib.closing(Connection(paused.bootstrap)) as connection:
+            connection.send(*ALTER, retention_change("marker", "1"))
+            connection.receive(*ALTER, 60)
+            pause(paused)
+            until("all its threads stand still", lambda: is_stopped(paused))
+            connection.send("DeleteTopics", 4, {"TopicNames": ["records"], "TimeoutMs": 1000})
+
+        # The client has given up. It does the same through another node, and begins anew.
+        tool("topics", "--delete", "--topic", "records", node=node)
+        tool("topics", "--create", "--topic", "records", "--replica-assignment", "1", node=node)
+        resume(paused)
+
+        # Nothing shows that the node has dropped the request.
+        time.sleep(1)
+        apply_earlier_changes(paused)
+        assert "records" in tool("topics", "--list", node=node).split()
+
+
+def test_the_console_drops_the_overdue_deletion_of_a_user_who_has_left() -> None:
+    with Cluster(voters=1, outside=1, settings=LONG_SESSIONS | {"ottla.console": "write"}) as cluster:
+        controller, node = cluster.nodes.values()
+        create_topics(cluster, "marker")
+        tool("topics", "--create", "--topic", "records", "--replica-assignment", "2", node=node)
+        controller.kill()
+
+        with contextlib.closing(http.client.HTTPConnection(node.bootstrap)) as connection:
+            connection.request("DELETE", "/api/topics/records", headers={"Content-Type": "application/json", "Ottla-Request": "1"})
+            # The console first looks in vain for the groups of the missing node.
+            assert not select.select([connection.sock], [], [], 4)[0], connection.getresponse().read()
+        time.sleep(1)
+
+        cluster.restart(controller)
+        apply_earlier_changes(node)
+        assert "records" in tool("topics", "--list", node=node).split()
+
+
+def test_a_leader_without_a_majority_does_not_confirm_that_there_is_nothing_to_do() -> None:
+    # With long sessions the leader fences nobody, so no write is pending.
+    with Cluster(settings=LONG_SESSIONS) as cluster:
+        create_topics(cluster, "records")
+        node, *followers = leader_and_followers(cluster)
+        assert change_retention(node, "records", None) == 0
+
+        for follower in followers:
+            pause(follower)
+        # The leader trusts the last answers of the voters for a second.
+        time.sleep(2)
+        assert change_retention(node, "records", None) != 0, "the key counts as deleted, but another leader may have set it"
+
+        for follower in followers:
+            resume(follower)
+        until("it succeeds with a majority", lambda: change_retention(node, "records", None) == 0)
