@@ -6,12 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use crate::client::admin::{self, topic_name};
+use crate::client::offsets::{LATEST, list_from};
 use crate::client::{Client, ServerError, To};
 use crate::common::connect::{self, BOOTSTRAP_SERVER, COMMAND_CONFIG};
 use crate::common::java::{self, HASH_MAP_BUCKETS, hash_map_order};
 use crate::common::json::{self, Json};
 use crate::grammar::options::{Grammar, Kind, Opt, Parsed};
 use crate::{Fault, Terminal, Tool, block_on};
+
+/// In place of an offset.
+const HIGH_WATERMARK: i64 = -1;
 
 const FILE: Opt = Opt::value(
     "offset-json-file",
@@ -97,8 +101,18 @@ async fn delete(client: &Client, wanted: &[Before], terminal: &mut Terminal) -> 
 }
 
 async fn ask(client: &Client, leader: i32, wanted: &[&Before], done: &mut BTreeMap<(String, i32), Result<i64, Fault>>) {
+    // If the answer is lost, the request is sent again. Then -1 would also delete what was written since.
+    let to_end = wanted.iter().filter(|(.., offset)| *offset == HIGH_WATERMARK);
+    let to_end: BTreeMap<_, _> = to_end.map(|(topic, index, _)| ((topic.clone(), *index), LATEST)).collect();
+    let ends = match to_end.is_empty() {
+        true => BTreeMap::new(),
+        false => list_from(client, leader, &to_end).await.unwrap_or_default(),
+    };
+
     let mut topics: BTreeMap<&str, Vec<DeleteRecordsPartition>> = BTreeMap::new();
     for (topic, index, offset) in wanted {
+        // Where the end is unknown, the broker says why it cannot delete.
+        let offset = ends.get(&(topic.clone(), *index)).and_then(|end| end.as_ref().ok()).unwrap_or(offset);
         let partition = DeleteRecordsPartition::default().with_partition_index(*index).with_offset(*offset);
         topics.entry(topic).or_default().push(partition);
     }
