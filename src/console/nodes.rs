@@ -12,12 +12,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
+use uuid::Uuid;
 
 use super::{
     Console, Fault, FaultKind, Visit, brokers, changes, clients, configs, groups, search, topics, transactions,
 };
 use crate::client::calls::{AnsweredBy, Call, CallError, Encoded, Needs, Tag};
 use crate::cluster::ApiError;
+use crate::cluster::metadata::format::CHECKED_CALLERS_SINCE;
 use crate::security::principal::Principal;
 use crate::status::cluster::{Missing, MissingNode};
 use crate::types::BrokerId;
@@ -70,6 +72,10 @@ struct Envelope {
     /// Another node may have the address by now.
     cluster_id: Arc<str>,
     node_id: BrokerId,
+    /// The receiver's, which only nodes know. A receiver without an authorizer has no other way to tell a node from a
+    /// client that names any principal, and it would pass that principal on to closed nodes.
+    #[serde(default)]
+    incarnation_id: Option<Uuid>,
     principal: Principal,
     address: SocketAddr,
     name: String,
@@ -96,10 +102,17 @@ impl Console {
 
     async fn answer_broker(self: Arc<Self>, asked: Envelope) -> Result<Bytes, String> {
         let unclear = |error: serde_json::Error| format!("it does not understand the task ({error}): upgrade it");
-        let (own_id, cluster_id) = (self.broker.id, Arc::clone(self.broker.cluster.image().cluster_id()));
-        if (asked.node_id, &asked.cluster_id) != (own_id, &cluster_id) {
+        let image = self.broker.cluster.image();
+        let (own_id, cluster_id) = (self.broker.id, image.cluster_id());
+        if (asked.node_id, &asked.cluster_id) != (own_id, cluster_id) {
             return Err(format!("node {own_id} of cluster {cluster_id} has its address"));
         }
+
+        let is_from_node = image.broker(own_id).is_some_and(|own| asked.incarnation_id == Some(own.incarnation_id));
+        if !is_from_node && image.format_version() >= CHECKED_CALLERS_SINCE {
+            return Err("only nodes may send tasks, and they must know its last start".to_owned());
+        }
+
         let client = self.status.clients().ok_or("it is starting")?.connect(asked.principal, asked.address);
         run_named(self.visit(client), &asked.name, &asked.task).await.map(Bytes::from).map_err(unclear)
     }
@@ -175,12 +188,13 @@ impl Visit {
             return Err(FaultKind::Unavailable.because("the partition has no leader: start its brokers"));
         }
         // A dead machine would make every page wait.
-        if image.broker(node_id).is_none_or(|broker| broker.fenced) {
+        let Some(receiver) = image.broker(node_id).filter(|broker| !broker.fenced) else {
             return Err(FaultKind::Unavailable.because(format!("broker {node_id} is down")));
-        }
+        };
         let envelope = Envelope {
             cluster_id: Arc::clone(image.cluster_id()),
             node_id,
+            incarnation_id: Some(receiver.incarnation_id),
             principal: Principal::clone(&self.context.connection.principal()),
             address: self.context.connection.client_address,
             name: name.to_owned(),

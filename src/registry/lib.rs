@@ -8,7 +8,7 @@
 //!          -> state.rs    answers from memory
 //! ```
 
-use ottla_base::{client, metrics, protocol, types};
+use ottla_base::{client, metrics, protocol, security, types};
 use ottla_coordinators::{coordinator, group};
 use ottla_replication::{cluster, peers, replica};
 use ottla_schema as schema;
@@ -40,6 +40,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
+use crate::cluster::metadata::format::CHECKED_CALLERS_SINCE;
 use crate::coordinator::log::CoordinatorLog;
 use crate::coordinator::replica_log::ReplicaLog;
 use crate::group::GroupCoordinator;
@@ -51,7 +52,7 @@ use crate::types::time::SharedClock;
 use crate::types::topic_name::SCHEMAS_TOPIC;
 pub use error::RegistryError;
 use error::Result;
-use message::Question;
+use message::{Question, UncheckedUser};
 use rules::{Change, Rules};
 use state::{Filter, State, Version};
 
@@ -226,6 +227,11 @@ impl SchemaRegistry {
 
     /// Returns when the change is committed. Call [`Self::catch_up`] first: it fails quickly if the leader is silent.
     pub async fn change(self: &Arc<Self>, change: Change) -> Result<Value> {
+        self.change_for(change, None).await
+    }
+
+    /// As [`Self::change`]. `user` is for a node that cannot check rights itself.
+    pub async fn change_for(self: &Arc<Self>, change: Change, user: Option<UncheckedUser>) -> Result<Value> {
         let (change, mut deadline) = (Arc::new(change), Instant::now() + LEADER_PATIENCE);
         if self.leader() == Ok(None) {
             // A request that is refused, or changes nothing, creates no topic.
@@ -239,7 +245,7 @@ impl SchemaRegistry {
             deadline = Instant::now() + WORK_PATIENCE;
         }
         loop {
-            match self.change_at_leader(Arc::clone(&change)).await {
+            match self.change_at_leader(Arc::clone(&change), user.clone()).await {
                 Err(error) if error.is_retriable() && Instant::now() < deadline => sleep(RETRY_PAUSE).await,
                 Err(error) => return Err(error),
                 Ok(answer) => {
@@ -251,10 +257,18 @@ impl SchemaRegistry {
         }
     }
 
-    async fn change_at_leader(self: &Arc<Self>, change: Arc<Change>) -> Result<Value> {
+    async fn change_at_leader(self: &Arc<Self>, change: Arc<Change>, user: Option<UncheckedUser>) -> Result<Value> {
         match self.leader()?.ok_or_else(|| RegistryError::no_leader("the topic does not exist"))? {
             leader if leader == self.brokers.own_id => self.change_as_leader(change).await,
-            leader => Ok(self.ask_leader(leader, &Question::Change(change)).await?.0),
+            leader => {
+                let question = match user {
+                    Some(user) if self.brokers.cluster.image().format_version() >= CHECKED_CALLERS_SINCE => {
+                        Question::ChangeFor(change, user)
+                    }
+                    _ => Question::Change(change),
+                };
+                Ok(self.ask_leader(leader, &question).await?.0)
+            }
         }
     }
 

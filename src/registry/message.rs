@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -14,6 +15,8 @@ use super::error::{RegistryError, Result, code};
 use super::rules::Change;
 use crate::client::calls::{AnsweredBy, Call, CallError, Encoded, Needs, Tag};
 use crate::cluster::ApiError;
+use crate::security::acl::Operation;
+use crate::security::principal::Principal;
 use crate::types::{BrokerId, LeaderEpoch};
 
 /// How far a node has read `_schemas`.
@@ -39,6 +42,17 @@ pub enum Question {
     OtherRegistry,
     /// To the leader of these partitions. The answer is a boolean.
     AreEmpty(Vec<i32>),
+    /// As `Change`, from a node without an authorizer.
+    ChangeFor(Arc<Change>, UncheckedUser),
+}
+
+/// Who wants a change, and the rights that it takes. The leader checks them if it has an authorizer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct UncheckedUser {
+    pub principal: Principal,
+    pub address: SocketAddr,
+    /// Each with its subject or context.
+    pub operations: Vec<(Operation, String)>,
 }
 
 impl Call for Question {
@@ -61,8 +75,21 @@ pub struct Chunk {
 
 impl SchemaRegistry {
     /// Answers another node. The registry's own errors are part of the answer.
-    pub async fn answer(self: &Arc<Self>, question: Question) -> std::result::Result<Encoded, ApiError> {
-        let (answer, batches) = match self.answer_parts(question).await {
+    pub async fn answer(
+        self: &Arc<Self>,
+        question: Question,
+        check_rights: impl FnOnce(&UncheckedUser) -> Result<()>,
+    ) -> std::result::Result<Encoded, ApiError> {
+        let allowed = match &question {
+            Question::ChangeFor(_, user) => check_rights(user),
+            _ => Ok(()),
+        };
+        let parts = match allowed {
+            Ok(()) => self.answer_parts(question).await,
+            Err(error) => Err(error),
+        };
+
+        let (answer, batches) = match parts {
             Ok((answer, batches)) => (Ok(answer), batches),
             Err(error) => (Err(error), Bytes::new()),
         };
@@ -72,7 +99,9 @@ impl SchemaRegistry {
     async fn answer_parts(self: &Arc<Self>, question: Question) -> Result<(Value, Bytes)> {
         match question {
             Question::Read(from) => self.read_as_leader(from).await.map(|(chunk, batches)| (json!(chunk), batches)),
-            Question::Change(change) => Ok((self.change_as_leader(change).await?, Bytes::new())),
+            Question::Change(change) | Question::ChangeFor(change, _) => {
+                Ok((self.change_as_leader(change).await?, Bytes::new()))
+            }
             Question::AreEmpty(partitions) => Ok((json!(self.are_empty_here(&partitions)?), Bytes::new())),
             Question::OtherRegistry => Ok((json!(self.other_registry_here().await?), Bytes::new())),
         }

@@ -1,11 +1,14 @@
 //! A subject has the ACLs of a topic: `T-key` and `T-value` those of `T`, every other subject those of a topic with its
 //! own name. The subject's context does not count. The settings of a whole context belong to the cluster.
 
+use std::sync::Arc;
+
 use crate::api::Broker;
 use crate::api::request::access::{Access, Grant, Resource};
-use crate::api::request::context::RequestContext;
+use crate::api::request::context::{Connection, RequestContext};
 use crate::cluster::{ConfigResource, MetadataImage};
 use crate::registry::error::{RegistryError, Result, code};
+use crate::registry::message::UncheckedUser;
 use crate::registry::state::{State, Version};
 use crate::registry::subject;
 use crate::security::acl::{Operation, ResourceType};
@@ -104,6 +107,18 @@ impl<'a> SubjectRights<'a> {
 
         grant.allows() && !is_denied && !is_accidental
     }
+}
+
+/// Checks a change that a node without an authorizer has passed on. `context` is that node's.
+pub fn check_user(broker: &Broker, context: &RequestContext, user: &UncheckedUser) -> Result<()> {
+    let of_node = &context.connection;
+    let connection = Connection::new(of_node.id, Arc::clone(&of_node.listener), user.address, of_node.local_address);
+    connection.set_principal(user.principal.clone());
+    let context =
+        RequestContext { principal: Some(connection.principal()), connection: Arc::new(connection), ..context.clone() };
+
+    let rights = SubjectRights::of(broker, &context);
+    user.operations.iter().try_for_each(|(operation, scope)| rights.check(*operation, scope))
 }
 
 /// An upgrade from a release without a registry must not open another registry's schemas to the users of the topics.

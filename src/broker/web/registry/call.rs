@@ -4,8 +4,10 @@ use axum::extract::{FromRequest, FromRequestParts, RawPathParams, Request};
 use axum::http::header::USER_AGENT;
 use axum::http::{Method, StatusCode};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::sync::Arc;
 
 use super::paths::CONTEXT_PARAMETER;
@@ -16,10 +18,12 @@ use crate::api::request::context::RequestContext;
 use crate::api::subject_rights::{READ, SubjectRights};
 use crate::registry::content::LATEST;
 use crate::registry::error::{RegistryError, Result, code};
-use crate::registry::rules::Rules;
+use crate::registry::message::UncheckedUser;
+use crate::registry::rules::{Change, Rules};
 use crate::registry::state::{Filter, State, Version};
 use crate::registry::{SchemaRegistry, subject};
 use crate::security::acl::Operation;
+use crate::security::principal::Principal;
 use crate::web::Web;
 
 /// Older clients fail on a field that they do not know. Newer ones send this header.
@@ -38,6 +42,9 @@ pub struct Call {
     path: RawPathParams,
     query: Vec<(String, String)>,
     body: Bytes,
+    lacks_authorizer: bool,
+    /// What [`Self::check`] has let pass for that reason.
+    unchecked: Mutex<Vec<(Operation, String)>>,
     /// Whether the response has the fields that Confluent's version 8 has added.
     pub takes_new_fields: bool,
     pub takes_guid: bool,
@@ -78,6 +85,8 @@ impl Call {
             path,
             query,
             body,
+            lacks_authorizer: client.is_unlimited(),
+            unchecked: Mutex::default(),
             takes_new_fields,
             takes_guid,
         })
@@ -116,7 +125,21 @@ impl Call {
     }
 
     pub fn check(&self, operation: Operation, scope: &str) -> Result<()> {
+        if self.lacks_authorizer {
+            self.unchecked.lock().push((operation, scope.to_owned()));
+        }
         self.rights().check(operation, scope)
+    }
+
+    /// The registry's leader may have an authorizer although this node has none. Then it repeats the checks so far.
+    pub async fn change(&self, change: Change) -> Result<Value> {
+        let connection = &self.context.connection;
+        let user = self.lacks_authorizer.then(|| UncheckedUser {
+            principal: Principal::clone(&connection.principal()),
+            address: connection.client_address,
+            operations: self.unchecked.lock().clone(),
+        });
+        self.registry().change_for(change, user).await
     }
 
     pub fn may_read(&self, subject: &str) -> bool {

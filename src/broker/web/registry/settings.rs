@@ -95,7 +95,7 @@ pub async fn delete_context(call: Arc<Call>) -> Answer {
 
 async fn change(call: &Call, change: Change) -> Answer {
     call.registry().catch_up().await?;
-    json(&call.registry().change(change).await?)
+    json(&call.change(change).await?)
 }
 
 fn not_set(code: u32, scope: &str, setting: &str) -> RegistryError {

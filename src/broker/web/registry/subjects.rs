@@ -110,7 +110,7 @@ pub async fn register(call: Arc<Call>) -> Answer {
                 call.check(Operation::Delete, &subject)?;
             }
             caught_up?;
-            let answer = match call.registry().change(Change::Register(Box::new(offer))).await {
+            let answer = match call.change(Change::Register(Box::new(offer))).await {
                 Ok(answer) => answer,
                 Err(error) => return call.work(|call, rules| Err(without_secrets(call, rules.state, error))).await,
             };
@@ -185,7 +185,7 @@ pub async fn test(call: Arc<Call>) -> Answer {
 pub async fn delete(call: Arc<Call>) -> Answer {
     call.registry().catch_up().await?;
     let subject = call.subject(&call.registry().state(), Operation::Delete)?;
-    json(&call.registry().change(Change::DeleteSubject { subject, permanent: call.flag("permanent") }).await?)
+    json(&call.change(Change::DeleteSubject { subject, permanent: call.flag("permanent") }).await?)
 }
 
 pub async fn delete_version(call: Arc<Call>) -> Answer {
@@ -193,7 +193,7 @@ pub async fn delete_version(call: Arc<Call>) -> Answer {
     let state = call.registry().state();
     let subject = call.subject(&state, Operation::Delete)?;
     let version = state.require(&subject, call.version()?, Filter::All)?.number;
-    json(&call.registry().change(Change::DeleteVersion { subject, version, permanent: call.flag("permanent") }).await?)
+    json(&call.change(Change::DeleteVersion { subject, version, permanent: call.flag("permanent") }).await?)
 }
 
 fn named_version(call: &Call, state: &State, filter: Filter) -> Result<Version> {

@@ -28,6 +28,9 @@ pub const REWINDS_SINCE: u8 = 7;
 /// Leaders drain before an election deposes them.
 pub const DRAINS_SINCE: u8 = 7;
 
+/// A node without an authorizer lends its clients none of its own rights at the other nodes.
+pub const CHECKED_CALLERS_SINCE: u8 = 7;
+
 /// What a node is told that runs an older version than the cluster has finalised.
 pub const TOO_OLD: &str =
     "the cluster has finalised its upgrade to a newer version of ottla: start that version here, too";

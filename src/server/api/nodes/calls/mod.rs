@@ -16,9 +16,9 @@ use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use std::future::ready;
 use std::sync::Arc;
 
-use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::code_and_message;
+use crate::api::{Broker, subject_rights};
 use crate::client::calls::{self, Call, CallError, Tag};
 use crate::cluster::ApiError;
 use crate::replica::compactor::clean_ends;
@@ -33,7 +33,10 @@ async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: B
     match tag {
         Tag::Status => call.answer_above("the node is starting or stopping: ask again").await,
         Tag::Console => call.answer_above("it has ottla.console=off, or it is stopping").await,
-        Tag::Registry => call.answer(|question| broker.schemas.answer(question)).await,
+        Tag::Registry => {
+            let check_rights = |user: &_| subject_rights::check_user(broker, context, user);
+            call.answer(|question| broker.schemas.answer(question, check_rights)).await
+        }
         Tag::Bucket => {
             let answer = call.answer(|question| bucket::answer(broker, question)).await;
             answer.inspect(|json| bucket::report_faults(broker, json))
