@@ -169,7 +169,7 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
     let config = broker.config();
     let max_bytes = usize::try_from(request.max_bytes.min(config.fetch_max_bytes)).unwrap_or(0);
     let max_bytes = max_bytes.min(most_at_once);
-    let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let max_wait = access.limit_wait(Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)));
     let is_long = context.memory.as_ref().is_some_and(|memory| memory.bytes() > LONG_REQUEST_BYTES);
     let params = Params {
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),

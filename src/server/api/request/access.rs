@@ -2,6 +2,7 @@
 
 use kafka_protocol::ResponseError;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::audit;
 use super::context::{CloseReason, Connection, RequestContext, Scope, api_name};
@@ -134,6 +135,12 @@ impl<'a> Access<'a> {
             Rules { authorizer, principal, is_early, image: broker.cluster.image() }
         });
         Self { context, rules }
+    }
+
+    /// How long a fetch may wait. It would still get records after its right was revoked.
+    pub fn limit_wait(&self, wait: Duration) -> Duration {
+        const LONGEST_WAIT: Duration = Duration::from_secs(30);
+        if self.is_unlimited() { wait } else { wait.min(LONGEST_WAIT) }
     }
 
     /// Where the request came in.

@@ -102,7 +102,7 @@ async fn answered(
         request.forgotten_topics_data.iter().flat_map(|topic| ids(topic.topic_id, &topic.partitions)).collect();
     let epoch = request.share_session_epoch;
     let connection_id = context.connection.id;
-    let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let max_wait = access.limit_wait(Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)));
     let patience = Instant::now() + max_wait;
     let turn = loop {
         let (sessions, room) = (&broker.share_sessions, broker.share_sessions.room());
