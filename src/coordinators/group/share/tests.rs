@@ -199,6 +199,17 @@ fn a_deleted_topic_costs_one_epoch() {
 }
 
 #[test]
+fn a_deletion_covers_the_state_that_a_failed_reset_may_still_create() {
+    let mut bench = Bench::new(&[("t", 1)]);
+    let (topic_id, image) = (bench.topics.id("t"), bench.topics.image.clone());
+    let beginnings = bench.decide(|draft, around| Ok(draft.begin_at(&[(topic_id, 0, 7)], around))).unwrap();
+    bench.answered(&beginnings, false);
+
+    let ends = bench.decide(|draft, _| Ok(draft.end_topics(&image, None))).unwrap();
+    assert_eq!(ends, [beginnings[0].id.clone()]);
+}
+
+#[test]
 fn administrators_change_only_groups_without_members() {
     let mut bench = Bench::new(&[("t", 1)]);
     let topic_id = bench.topics.id("t");

@@ -145,7 +145,10 @@ impl ShareDraft<'_> {
         for (topic_id, partition) in partitions {
             // Meanwhile, the group may have been removed from the topic.
             let Some(name) = topics.beginning.get(topic_id).map(|topic| topic.name.clone()) else { continue };
-            take_out(&mut topics.beginning, topic_id, *partition);
+            // A request that has failed may still create the state. The group's deletion must find that.
+            if succeeded || topics.has_begun(topic_id, *partition) {
+                take_out(&mut topics.beginning, topic_id, *partition);
+            }
             if succeeded {
                 ShareTopics::add(&mut topics.begun, *topic_id, &name, *partition);
                 self.soft().starts.remove(&(*topic_id, *partition));
@@ -153,7 +156,8 @@ impl ShareDraft<'_> {
         }
         if !succeeded {
             // The next heartbeat tries again.
-            self.soft().seen_topics = 0;
+            let group = self.soft();
+            (group.seen_topics, group.asked_ms) = (0, None);
         }
         if *self.topics != topics {
             let none_left = !topics.has_waiting();

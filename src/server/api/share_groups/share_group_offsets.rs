@@ -273,7 +273,7 @@ async fn deleted(
     });
     let image = broker.cluster.image();
     let begun = broker.groups.share_topics(&request.group_id).await?;
-    let is_there = |topic_id: &Uuid| begun.begun.contains_key(topic_id) || begun.ending.contains_key(topic_id);
+    let is_there = |topic_id: &Uuid| begun.ids().any(|known| known == *topic_id);
     let ids: Vec<Option<Uuid>> =
         request.topics.iter().map(|topic| image.topic_id(&topic.topic_name).filter(is_there)).collect();
     broker.share_groups.end_topics(&request.group_id, Some(ids.iter().copied().flatten().collect())).await?;
