@@ -10,6 +10,7 @@ use super::{DeadLetters, Fault};
 use crate::cluster::{ConfigResource, MetadataImage, ResourceKind};
 use crate::config::key::Value;
 use crate::config::{BrokerConfig, TopicConfig};
+use crate::coordinator::internal_topic;
 use crate::group::environment::own;
 use crate::types::BrokerId;
 use crate::types::share_partition::SharePartitionId;
@@ -92,7 +93,7 @@ impl DeadLetters {
         if let Some(target) = find(&image, &config, name, id.partition)? {
             return Ok(target);
         }
-        self.quorum_leader.ensure_topic(creatable(name), Arc::clone(&config)).await.map_err(Fault::Passing)?;
+        self.quorum_leader.ensure_topic(creatable(&config, name), Arc::clone(&config)).await.map_err(Fault::Passing)?;
         let created = find(&self.quorum_leader.cluster.image(), &config, name, id.partition)?;
         created.ok_or_else(|| Fault::Passing(format!("topic {name} is being created")))
     }
@@ -113,17 +114,14 @@ impl DeadLetters {
 }
 
 /// Partitions and replicas are the broker's defaults.
-fn creatable(name: &Arc<str>) -> CreatableTopic {
+fn creatable(config: &BrokerConfig, name: &Arc<str>) -> CreatableTopic {
     let configs = [(ENABLE, "true"), ("message.timestamp.type", "CreateTime")].map(|(key, value)| {
         CreatableTopicConfig::default()
             .with_name(StrBytes::from_static_str(key))
             .with_value(Some(StrBytes::from_static_str(value)))
     });
-    CreatableTopic::default()
-        .with_name(TopicName(StrBytes::from_string(name.to_string())))
-        .with_num_partitions(-1)
-        .with_replication_factor(-1)
-        .with_configs(configs.to_vec())
+    let name = TopicName(StrBytes::from_string(name.to_string()));
+    internal_topic::creatable(config, name, i16::MAX).with_configs(configs.to_vec())
 }
 
 #[cfg(test)]
