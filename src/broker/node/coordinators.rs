@@ -70,12 +70,14 @@ pub fn share_groups(
     let (environment, for_limits) = (Arc::clone(groups.environment()), Arc::clone(&cluster));
     let limits_of =
         move |group_id: &Arc<str>| share_delivery(group_id, &environment.config(), &for_limits.image()).limits;
+    let for_deleted = Arc::clone(&cluster);
     let for_losses = Arc::clone(&cluster);
     let for_own_losses = Arc::clone(&cluster);
     let around = Surroundings {
         partition_count: Box::new(move |topic_id| {
             cluster.image().topic_by_id(&topic_id).map_or(0, |topic| topic.partition_count())
         }),
+        was_deleted: Box::new(move |topic_id| for_deleted.image().was_deleted(&topic_id)),
         last_lost_tail: Box::new(move |id| for_losses.image().last_lost_tail(&id).unwrap_or(0)),
         own_lost_tails: Box::new(move |partition| {
             let image = for_own_losses.image();

@@ -276,12 +276,30 @@ impl Offsets {
         self.of_gone(|topic, topic_id| ids.get(topic).is_some_and(|ids| topic_id.is_nil() || ids.contains(topic_id)))
     }
 
-    /// The offsets of all topics that do not exist, or that were made again since the commit.
+    /// The offsets of all topics that were deleted, or made again, since the commit. Metadata from a backup can lack a
+    /// topic that returns with a newer backup.
     pub fn of_missing_topics(&self, image: &MetadataImage) -> Vec<OffsetKey> {
         self.of_gone(|topic, topic_id| match image.topic_id(topic) {
             Some(current) => !topic_id.is_nil() && *topic_id != current,
-            None => true,
+            None => topic_id.is_nil() || image.was_deleted(topic_id),
         })
+    }
+
+    /// The offsets in partitions that metadata from a backup have forgotten, although they have the topic.
+    pub fn of_forgotten_partitions(&self, image: &MetadataImage) -> Vec<(OffsetKey, CommittedOffset)> {
+        let mut found = Vec::new();
+        for (group, topics) in &self.groups {
+            for (topic, partitions) in topics {
+                let Some(known) = image.topic(topic) else { continue };
+                let beyond = partitions.range(known.partition_count()..);
+                found.extend(beyond.filter(|(_, entry)| entry.value.topic_id == known.id).map(|(partition, entry)| {
+                    let key = OffsetKey { group: group.clone(), topic: topic.clone(), partition: *partition };
+                    (key, entry.value.clone())
+                }));
+            }
+        }
+        found.sort_by(|one, other| one.0.cmp(&other.0));
+        found
     }
 
     /// `is_gone` gets the topic's name and its id at the time of the commit, which is nil in old records.

@@ -420,6 +420,7 @@ impl Shard for GroupShard {
         );
         self.resume_fences(effects);
         self.forget_missing_topics(effects);
+        self.rewind_forgotten_partitions(effects);
         let mut group_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         group_ids.sort();
         let rewind = self.environment.rewinds.lock().get(&self.partition).copied();

@@ -77,6 +77,8 @@ impl Progress {
 pub struct Surroundings {
     /// The number of a topic's partitions. 0 if the topic does not exist.
     pub partition_count: Box<dyn Fn(Uuid) -> i32 + Send + Sync>,
+    /// Not true of every topic that does not exist: metadata from a backup may be older than the topic.
+    pub was_deleted: Box<dyn Fn(Uuid) -> bool + Send + Sync>,
     /// The first leader epoch after the partition last lost its tail, or 0.
     pub last_lost_tail: Box<dyn Fn(TopicIdPartition) -> LeaderEpoch + Send + Sync>,
     /// The lost tails of this partition of `__share_group_state`.

@@ -247,6 +247,27 @@ impl ShareShard {
         }
     }
 
+    /// A partition that a restore has taken from the metadata can be added again, and is empty then.
+    fn rewind_forgotten_partitions(&mut self, effects: &mut ShareEffects) {
+        let rewind = |(id, Kept { state, .. }): (&SharePartitionId, &Kept)| {
+            let is_forgotten = (1..=id.partition).contains(&(self.around.partition_count)(id.topic_id));
+            let has_moved = (state.start_offset, state.leader_epoch) != (0, 0) || !state.batches.is_empty();
+            (is_forgotten && has_moved).then(|| {
+                lost_tails::log_correction(id, 0);
+                let state = ShareState::begun(state.state_epoch, 0, Some(state), effects.now_ms);
+                // The leader epochs of the new partition begin anew.
+                (id.clone(), ShareState { leader_epoch: 0, ..state })
+            })
+        };
+
+        let rewound: Vec<_> = self.kept.iter().filter_map(rewind).collect();
+        for (id, state) in rewound {
+            effects.append(records::snapshot(&id, &state));
+            self.put(&id, Some(Kept { state, updates: 0 }), effects);
+            effects.cut();
+        }
+    }
+
     /// Writes all states again if most records in the log are out of date. Returns whether it did: then older records are not needed any more.
     pub fn write_again(&mut self, effects: &mut ShareEffects) -> bool {
         if self.records <= 2 * self.kept.len() {
@@ -370,10 +391,11 @@ impl Shard for ShareShard {
         );
         // Topics that were deleted while no coordinator was there to hear of it.
         let of_topics = self.kept.keys().map(|id| id.topic_id);
-        let mut gone: Vec<uuid::Uuid> = of_topics.filter(|id| (self.around.partition_count)(*id) == 0).collect();
+        let mut gone: Vec<uuid::Uuid> = of_topics.filter(|id| (self.around.was_deleted)(*id)).collect();
         gone.sort_unstable();
         gone.dedup();
         self.topics_deleted(&gone, effects);
+        self.rewind_forgotten_partitions(effects);
     }
 
     fn timer(&mut self, (): (), _: &mut Effects<Self>) {}

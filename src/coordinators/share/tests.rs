@@ -115,9 +115,11 @@ fn states_with(
     updates_per_snapshot: u32,
     partition_count: impl Fn(Uuid) -> i32 + Send + Sync + 'static,
 ) -> Persister {
-    let partition_count = Box::new(partition_count);
+    let partition_count = Arc::new(partition_count);
+    let for_deleted = Arc::clone(&partition_count);
     let around = Surroundings {
-        partition_count,
+        partition_count: Box::new(move |topic_id| partition_count(topic_id)),
+        was_deleted: Box::new(move |topic_id| for_deleted(topic_id) == 0),
         last_lost_tail: Box::new(|_| 0),
         own_lost_tails: Box::new(|_| Vec::new()),
         updates_per_snapshot,

@@ -9,11 +9,12 @@ use super::{Followup, GroupEffects, GroupShard, ShardTimer};
 use crate::coordinator::records::Producer;
 use crate::group::classic::ClassicGroup;
 use crate::group::kinds::Group;
-use crate::group::offsets::OffsetKey;
-use crate::group::records::{offset_record, offset_tombstone};
+use crate::group::offsets::{Entry, OffsetKey};
+use crate::group::records::{CommittedOffset, offset_record, offset_tombstone};
 use crate::group::requests::{
     CommitRequest, CommitTopic, FetchRequest, FetchTopic, FetchedOffset, FetchedTopic, TopicPartitions, TopicResults,
 };
+use crate::types::TopicIdPartition;
 
 /// Maximum number of tombstones in one batch, where they may be split. Even with the longest names this is well below
 /// `max.message.bytes`.
@@ -182,6 +183,12 @@ impl GroupShard {
         }
 
         let require_stable = request.require_stable;
+        let view = self.environment.topics();
+        // Offsets of what a restore has taken from the metadata are kept, but they mean nothing for now.
+        let is_shown = |partition: i32, entry: &Entry| {
+            let topic_id = entry.value.topic_id;
+            topic_id.is_nil() || view.image.partition(&TopicIdPartition { topic_id, partition }).is_some()
+        };
         let fetch = |topic: &Arc<str>, topic_id: &Uuid, partition: i32| {
             if known && require_stable && self.offsets.has_pending(group_id, topic, partition) {
                 return FetchedOffset::none(partition, Some(ResponseError::UnstableOffsetCommit));
@@ -190,7 +197,7 @@ impl GroupShard {
             // The offset can be one of a deleted topic with the same name.
             let fits = |committed: &Uuid| committed.is_nil() || topic_id.is_nil() || committed == topic_id;
             entry
-                .filter(|entry| fits(&entry.value.topic_id))
+                .filter(|entry| fits(&entry.value.topic_id) && is_shown(partition, entry))
                 .map_or_else(|| FetchedOffset::none(partition, None), |e| FetchedOffset::of(partition, &e.value))
         };
         let fetch_topic = |name: &Arc<str>, id: &Uuid, partitions: &mut dyn Iterator<Item = i32>| FetchedTopic {
@@ -204,9 +211,15 @@ impl GroupShard {
             None if !known => Vec::new(),
             None => {
                 let all = self.offsets.group(group_id).into_iter().flatten();
-                let topics = self.environment.topics();
-                let id_of = |name: &str| topics.topic_id(name).unwrap_or_default();
-                all.map(|(name, partitions)| fetch_topic(name, &id_of(name), &mut partitions.keys().copied())).collect()
+                let fetched = all.map(|(name, partitions)| {
+                    let shown = partitions.iter().filter(|(partition, entry)| is_shown(**partition, entry));
+                    fetch_topic(
+                        name,
+                        &view.topic_id(name).unwrap_or_default(),
+                        &mut shown.map(|(partition, _)| *partition),
+                    )
+                });
+                fetched.filter(|topic| !topic.partitions.is_empty()).collect()
             }
         })
     }
@@ -281,6 +294,20 @@ impl GroupShard {
         gone.dedup();
         if !gone.is_empty() {
             self.share_forget_topics(&gone, effects);
+        }
+    }
+
+    /// A partition that a restore has taken from the metadata can be added again, and is empty then. Without any offset,
+    /// `auto.offset.reset=latest` would skip records too.
+    pub(super) fn rewind_forgotten_partitions(&mut self, effects: &mut GroupEffects) {
+        let forgotten = self.offsets.of_forgotten_partitions(&self.environment.topics().image);
+        for (key, before) in forgotten.into_iter().filter(|(_, value)| value.offset > 0) {
+            tracing::warn!(group = %key.group, topic = %key.topic, partition = key.partition, from = before.offset, "the restored metadata lack a partition that this group had read. Its offset goes back to 0, so that it skips no new records");
+            let value = CommittedOffset { offset: 0, leader_epoch: -1, known_loss: None, ..before };
+
+            effects.cut();
+            effects.append(offset_record(&key.group, &key.topic, key.partition, &value));
+            effects.follow_up(Followup::Offset(self.offsets.put(key, value)));
         }
     }
 

@@ -2,7 +2,8 @@
 //! them again, or a lower one, replicas with different records would pass for equal.
 
 use super::Decision;
-use crate::cluster::metadata::image::MetadataImage;
+use crate::cluster::metadata::format::REWINDS_SINCE;
+use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::lineage::Position;
 use crate::cluster::metadata::record::{PartitionState, Record};
 use crate::types::{LeaderEpoch, TopicIdPartition};
@@ -46,6 +47,14 @@ pub fn after_restore(image: &MetadataImage, now_ms: i64) -> Vec<Record> {
 
     let partitions = image.topics().flat_map(|topic| topic.partitions_by_id());
     partitions.map(|(id, state)| set_epoch(id, state, next_epoch(state.leader_epoch))).collect()
+}
+
+/// The first epoch of new partitions, if the topic has gone through a restore. It may have had these partitions before,
+/// and brokers and groups may still have their records and offsets. So they count as rewound.
+pub(super) fn of_added_partitions(image: &MetadataImage, topic: &Topic) -> Option<LeaderEpoch> {
+    let highest = topic.partitions.iter().map(|state| state.leader_epoch).max()?;
+    let was_restored = image.was_restored_after(-1) && highest >= FORGOTTEN_EPOCHS;
+    (was_restored && image.format_version() >= REWINDS_SINCE).then_some(highest)
 }
 
 /// Takes the epochs that a broker has seen, at most one for each partition.

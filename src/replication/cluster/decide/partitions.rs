@@ -4,7 +4,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 
 use super::topics::{manual_partition, place_partitions};
-use super::{ApiError, Decision, PartitionQuota, Randomness};
+use super::{ApiError, Decision, PartitionQuota, Randomness, forgotten_epochs};
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::{PartitionState, Record, Replicas};
 use crate::types::topic_name::is_internal;
@@ -102,9 +102,16 @@ fn add(
         return Err(ApiError::new(ResponseError::InvalidPartitions, message));
     }
     let additional = request.count - present;
-    let partitions = added_partitions(image, request, topic, additional, nearly_full, random)?;
+    let mut partitions = added_partitions(image, request, topic, additional, nearly_full, random)?;
     quota(partitions.len())?;
+
+    let first_epoch = forgotten_epochs::of_added_partitions(image, topic);
+    partitions.iter_mut().for_each(|state| state.leader_epoch = first_epoch.unwrap_or(0));
     let mut records = vec![Record::PartitionsAdded { topic_id: topic.id, first: present, partitions }];
+    if first_epoch.is_some() {
+        let added = (present..request.count).map(|partition| TopicIdPartition { topic_id: topic.id, partition });
+        records.push(Record::LogsRewound { partitions: added.collect() });
+    }
     if request.assignments.is_some() {
         records.extend(image.pin(topic.id, present..request.count));
     }
