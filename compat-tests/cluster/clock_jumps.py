@@ -182,7 +182,9 @@ def test_tombstones_and_markers_outlast_a_jump_of_the_clock() -> None:
 
 
 def test_a_retry_is_not_written_twice_after_a_jump_of_the_clock() -> None:
-    cluster = Cluster(voters=1, settings=SETTINGS | {"producer.id.expiration.check.interval.ms": 100})
+    # With five minutes or more, a start would keep all producers for a while.
+    expiration = {"producer.id.expiration.ms": 290_000, "producer.id.expiration.check.interval.ms": 100}
+    cluster = Cluster(voters=1, settings=SETTINGS | expiration)
     node, clock = cluster.nodes[1], fake_clock(cluster)
 
     with cluster:
@@ -191,7 +193,8 @@ def test_a_retry_is_not_written_twice_after_a_jump_of_the_clock() -> None:
         assert (send(node, recent), send(node, old)) == (0, 1)
 
         restart_ahead(cluster, clock)
-        eventually("an idle producer expires", lambda: send(node, old) > 1)
+        first_offset = send(node, old)
+        eventually("an idle producer expires", lambda: send(node, old) > first_offset)
         assert send(node, recent) == 0, "the retry is written again"
 
 

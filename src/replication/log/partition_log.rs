@@ -592,6 +592,13 @@ impl PartitionLog {
         self.delete_producers(&mut state, &expired)
     }
 
+    /// Call it before [`Self::expire_producers`] while the partition takes no writes: retries cannot succeed meanwhile.
+    pub fn hold_retry_window(&self) {
+        if let Some(loaded) = self.state.lock().loaded.as_mut() {
+            loaded.retry_window.hold();
+        }
+    }
+
     /// See [`Producers::expire_oldest`]. Returns how many it has removed.
     pub fn limit_producers(&self, most: usize, now_ms: i64) -> Result<usize, LogError> {
         let mut state = self.state.lock();

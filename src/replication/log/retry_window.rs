@@ -17,9 +17,9 @@ pub(super) struct RetryWindow {
 }
 
 impl RetryWindow {
-    /// For a log that is just loaded. By default, the first check for idle producers comes two windows after a start.
+    /// For a log that is just loaded. Nobody knows how new its batches are.
     pub(super) fn new(end_offset: i64) -> Self {
-        Self { start_offset: end_offset, noted_offset: end_offset, noted_at: Instant::now() }
+        Self { start_offset: 0, noted_offset: end_offset, noted_at: Instant::now() }
     }
 
     /// Returns the offset below which no batch comes again.
@@ -28,6 +28,12 @@ impl RetryWindow {
             *self = Self { start_offset: self.noted_offset, ..Self::new(end_offset) };
         }
         self.start_offset
+    }
+
+    /// Begins anew: what is noted after the next window becomes the start only after another one.
+    pub(super) fn hold(&mut self) {
+        self.noted_offset = self.start_offset;
+        self.noted_at = Instant::now();
     }
 
     pub(super) fn truncate(&mut self, end_offset: i64) {

@@ -533,5 +533,12 @@ async fn a_producer_of_old_records_is_kept_while_it_may_retry() {
     assert_eq!(check().await, Ok(0));
     assert_eq!(log.limit_producers(0, 2 * DAY_MS), Ok(0));
     assert_eq!(append(&log, &idempotent(0, 0, 1)), first);
+
+    for _ in 0..3 {
+        tokio::time::advance(std::time::Duration::from_secs(600)).await;
+        log.hold_retry_window();
+        assert_eq!(log.expire_producers(2 * DAY_MS, DAY_MS), Ok(0), "no retry can succeed");
+    }
+    assert_eq!(check().await, Ok(0), "the partition may be back for only a moment");
     assert_eq!(check().await, Ok(1));
 }

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::Partition;
+use crate::cluster::NO_LEADER;
 use crate::config::topic::RemoteStorage;
 
 impl Partition {
@@ -31,5 +32,11 @@ impl Partition {
 
     pub(in crate::replica) fn is_needed_for_min_isr(&self, others_in_sync: usize) -> bool {
         others_in_sync < self.min_in_sync().min(self.leadership().replicas)
+    }
+
+    /// Whether some broker leads, with enough replicas in sync for `acks=all`.
+    pub fn is_writable(&self) -> bool {
+        let leadership = self.leadership();
+        leadership.leader != NO_LEADER && !self.is_needed_for_min_isr(leadership.in_sync)
     }
 }
