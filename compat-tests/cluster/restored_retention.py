@@ -27,14 +27,30 @@ def refusal(cluster: Cluster) -> tuple[Node, str]:
     eventually("the broker knows it", lambda: note.exists() and "987654321" in note.read_text())
     write(controller, "raised", "kept")
 
+    restore_controller(cluster)
+    for _ in range(2):
+        said = refusal_of(holder)
+        assert sorted(re.findall(r"--topic (\S+)", said)) == ["raised", "table"], said
+    return holder, said
+
+
+def restore_controller(cluster: Cluster) -> None:
+    """The broker stays down."""
+    controller, holder = cluster.nodes.values()
     assert holder.stop() == 0 and controller.stop() == 0
     shutil.rmtree(log_dirs(controller)[0])
     shutil.move(cluster.folder / "backup", log_dirs(controller)[0])
     cluster.restart(controller)
-    for _ in range(2):
-        refused = subprocess.run([OTTLA, "serve", holder.write_properties()], capture_output=True, text=True, timeout=60)
-        assert sorted(re.findall(r"--topic (\S+)", refused.stderr)) == ["raised", "table"], refused.stderr
-    return holder, refused.stderr
+
+
+def refusal_of(node: Node) -> str:
+    return subprocess.run([OTTLA, "serve", node.write_properties()], capture_output=True, text=True, timeout=60).stderr
+
+
+def run_printed_commands(cluster: Cluster, said: str) -> None:
+    [address] = re.findall(r"CONTROLLER://([^,]+)", cluster.nodes[1].settings["listeners"])
+    for command in re.findall(r"(?m)^ottla (configs .*)$", said):
+        subprocess.run([OTTLA, *shlex.split(command.replace("CONTROLLER", address))], check=True, capture_output=True)
 
 
 def new_cluster() -> Cluster:
@@ -44,11 +60,34 @@ def new_cluster() -> Cluster:
 def test_the_printed_commands_undo_a_restored_retention() -> None:
     with new_cluster() as cluster:
         holder, said = refusal(cluster)
-        [address] = re.findall(r"CONTROLLER://([^,]+)", cluster.nodes[1].settings["listeners"])
-        for command in re.findall(r"(?m)^ottla (configs .*)$", said):
-            subprocess.run([OTTLA, *shlex.split(command.replace("CONTROLLER", address))], check=True, capture_output=True)
+        run_printed_commands(cluster, said)
         cluster.restart(holder)
         assert read(holder, "raised", "kept") == RECORDS
+
+
+def test_the_printed_commands_also_undo_other_restored_settings_that_delete() -> None:
+    later = {
+        "lag": "min.compaction.lag.ms=604800000",
+        "tombstones": "delete.retention.ms=604800000",
+        "full": "ottla.disk.full.policy=refuse",
+        "bucket": "remote.log.delete.on.disable=false",
+    }
+    with new_cluster() as cluster:
+        controller, holder = cluster.nodes.values()
+        create(controller, "lag", "2", "--config", "cleanup.policy=compact", "--config", "max.compaction.lag.ms=1000")
+        create(controller, "tombstones", "2", "--config", "cleanup.policy=compact")
+        create(controller, "full", "2", "--config", "ottla.disk.full.policy=delete")
+        create(controller, "bucket", "2", "--config", "remote.storage.enable=false", "--config", "remote.log.delete.on.disable=true")
+        store(controller, "backup", str(cluster.folder / "backup"))
+        tool("configs", "--alter", "--topic", "lag", "--delete-config", "max.compaction.lag.ms", node=holder)
+        for topic, config in later.items():
+            tool("configs", "--alter", "--topic", topic, "--add-config", config, node=holder)
+
+        restore_controller(cluster)
+        run_printed_commands(cluster, refusal_of(holder))
+        cluster.restart(holder)
+        for topic, config in later.items():
+            assert config in tool("configs", "--describe", "--topic", topic, node=holder)
 
 
 def test_a_person_can_accept_a_restored_retention() -> None:

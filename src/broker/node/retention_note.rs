@@ -4,6 +4,8 @@
 //! kept. Nobody has asked to delete those, so the broker does not start until a person has chosen. A node that is also a
 //! controller sets the longer one again: nobody could do that while it is down.
 
+pub(super) mod policy;
+
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -16,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
+use self::policy::Policy;
 use super::metadata_notes::{note_directories, path_in, read_all, wait_for_files};
 use super::{bootstrap, follow};
 use crate::api::Broker;
@@ -23,7 +26,7 @@ use crate::cluster::decide::configs::{ConfigChange, ConfigOp};
 use crate::cluster::decide::forgotten_replicas::is_first_start_after_restore;
 use crate::cluster::metadata::lineage::Position;
 use crate::cluster::{ClusterError, ConfigResource};
-use crate::config::{TopicConfig, directory_history};
+use crate::config::directory_history;
 
 const FILE: &str = "retention.json";
 /// Has a [`ControllerNote`].
@@ -42,62 +45,17 @@ struct ControllerNote {
     topics: Note,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Policy {
-    deletes: bool,
-    compacts: bool,
-    retention_ms: i64,
-    retention_bytes: i64,
-}
-
-impl Policy {
-    fn of(config: &TopicConfig) -> Self {
-        Self {
-            deletes: config.cleanup_delete,
-            compacts: config.cleanup_compact,
-            retention_ms: config.retention_ms,
-            retention_bytes: config.retention_bytes,
-        }
-    }
-
-    fn keeps_less_than(self, other: Self) -> bool {
-        let limit = |deletes: bool, value: i64| if deletes && value >= 0 { value } else { i64::MAX };
-        (self.compacts && !other.compacts)
-            || limit(self.deletes, self.retention_ms) < limit(other.deletes, other.retention_ms)
-            || limit(self.deletes, self.retention_bytes) < limit(other.deletes, other.retention_bytes)
-    }
-
-    /// Keeps each record that one of the two keeps.
-    fn union(self, other: Self) -> Self {
-        let larger = |one: i64, other: i64| if one < 0 || other < 0 { -1 } else { one.max(other) };
-        Self {
-            deletes: self.deletes && other.deletes,
-            compacts: self.compacts && other.compacts,
-            retention_ms: larger(self.retention_ms, other.retention_ms),
-            retention_bytes: larger(self.retention_bytes, other.retention_bytes),
-        }
-    }
-
-    fn cleanup_policy(self) -> String {
-        let policies = [self.compacts.then_some("compact"), self.deletes.then_some("delete")];
-        policies.into_iter().flatten().collect::<Vec<_>>().join(",")
-    }
-
-    fn command(self, topic: &str) -> String {
-        let Self { retention_ms, retention_bytes, .. } = self;
-        format!(
-            "ottla configs --bootstrap-controller CONTROLLER --alter --topic {topic} --add-config 'cleanup.policy=[{}],retention.ms={retention_ms},retention.bytes={retention_bytes}'",
-            self.cleanup_policy()
-        )
-    }
-}
-
-/// The topics that now keep less than noted, with their noted settings.
-fn shortened(broker: &Broker, note: Note) -> Vec<(Arc<str>, Policy)> {
-    let image = broker.cluster.image();
+/// The topics that now keep less than noted, with their noted and their current settings.
+fn shortened(broker: &Broker, note: Note) -> Vec<(Arc<str>, Policy, Policy)> {
+    let (image, config) = (broker.cluster.image(), broker.config());
     let resolve = follow::resolver(broker.shared_config());
-    let named = note.into_iter().filter_map(|(id, before)| Some((Arc::clone(image.topic_name(&id)?), before)));
-    named.filter(|(topic, before)| Policy::of(&resolve(&image, topic)).keeps_less_than(*before)).collect()
+
+    let compare = |(id, before): (Uuid, Policy)| {
+        let topic = Arc::clone(image.topic_name(&id)?);
+        let (before, now) = (before.settable_in(&image), Policy::of(&resolve(&image, &topic), &config, &image));
+        now.keeps_less_than(before).then_some((topic, before, now))
+    };
+    note.into_iter().filter_map(compare).collect()
 }
 
 /// For each start of a controller, before anything is deleted.
@@ -116,15 +74,9 @@ pub(super) async fn reapply_if_forgotten(broker: &Broker) -> Result<(), ClusterE
     }
     broker.cluster.wait_published(broker.cluster.image().offset()).await;
 
-    let resolve = follow::resolver(broker.shared_config());
-    for (topic, before) in shortened(broker, note.topics) {
+    for (topic, before, now) in shortened(broker, note.topics) {
         // Somebody may have raised another limit since the restore.
-        let policy = before.union(Policy::of(&resolve(&broker.cluster.image(), &topic)));
-        let values = [
-            ("cleanup.policy", policy.cleanup_policy()),
-            ("retention.ms", policy.retention_ms.to_string()),
-            ("retention.bytes", policy.retention_bytes.to_string()),
-        ];
+        let values = before.union(now).values(now);
         tracing::warn!(%topic, ?values, "the restored metadata would delete records that this node has kept, so the topic gets these settings. Check them with `ottla configs`");
 
         let set = |value: String| ConfigChange { op: ConfigOp::Set, value: Some(value.into()) };
@@ -173,7 +125,8 @@ pub(super) fn check(broker: &Broker, knows_last_run: bool) -> Result<(), Cluster
     }
 
     let overrule = overrule(paths.join(" and "));
-    let commands: Vec<_> = shortened(broker, note).iter().map(|(topic, before)| before.command(topic)).collect();
+    let commands: Vec<_> =
+        shortened(broker, note).iter().map(|(topic, before, now)| before.command(topic, *now)).collect();
     if commands.is_empty() {
         return Ok(());
     }
@@ -226,14 +179,16 @@ pub(super) async fn wait_until_stored(broker: &Broker) {
 }
 
 fn current_note(broker: &Broker) -> Note {
+    let (image, config) = (broker.cluster.image(), broker.config());
     let served = broker.replicas.partitions();
-    let mut note: Note = served.iter().map(|one| (one.id().topic_id, Policy::of(&one.config()))).collect();
+    let mut note: Note =
+        served.iter().map(|one| (one.id().topic_id, Policy::of(&one.config(), &config, &image))).collect();
 
     // The records in an offline directory may come back after a restore.
-    let (image, resolve) = (broker.cluster.image(), follow::resolver(broker.shared_config()));
+    let resolve = follow::resolver(broker.shared_config());
     for topic in image.topics() {
         if !note.contains_key(&topic.id) && topic.partitions.iter().any(|state| state.replicas.contains(&broker.id)) {
-            note.insert(topic.id, Policy::of(&resolve(&image, &topic.name)));
+            note.insert(topic.id, Policy::of(&resolve(&image, &topic.name), &config, &image));
         }
     }
     note
