@@ -387,6 +387,12 @@ impl BrokerConfig {
     fn with_one_more(&self, name: &str, value: &str, per_broker: bool) -> Result<Self, ConfigError> {
         let mut all = self.dynamic_default().clone();
         let mut own = self.dynamic_broker().clone();
+        // Left out, the minimum would fall to 0, and compaction would remove records that it should protect.
+        let exceeds_maximum = |lag_ms: i64| lag_ms > self.topic_defaults.max_compaction_lag_ms;
+        if name == "log.cleaner.min.compaction.lag.ms" && value.trim().parse().is_ok_and(exceeds_maximum) {
+            own.insert("log.cleaner.max.compaction.lag.ms".to_owned(), value.to_owned());
+        }
+
         let layer = if per_broker { &mut own } else { &mut all };
         layer.insert(name.to_owned(), value.to_owned());
         self.with_dynamic(&all, &own)
