@@ -123,11 +123,13 @@ const GONE: &[&str] = &[
 ];
 
 /// What the configuration files in the wurstmeister and bitnami images set, where it differs from Kafka's defaults.
-const FILE_DEFAULTS: &[(&str, &str)] = &[
+const FILE_DEFAULTS: &[(&str, &str)] = &[("group.initial.rebalance.delay.ms", "0")];
+
+/// Those files set these too. In a cluster that Ottla forms, they would leave one copy of all offsets for good.
+const SINGLE_BROKER_DEFAULTS: &[(&str, &str)] = &[
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.replication.factor", "1"),
     ("transaction.state.log.min.isr", "1"),
-    ("group.initial.rebalance.delay.ms", "0"),
 ];
 
 impl ContainerImage {
@@ -240,7 +242,8 @@ impl Settings {
             reading.properties.insert("ottla.bootstrap.file".into(), (path.clone(), origin));
         }
         if !reading.properties.is_empty() && matches!(image, ContainerImage::Bitnami | ContainerImage::Wurstmeister) {
-            for (name, value) in FILE_DEFAULTS.iter().filter(|(name, _)| !self.contains(name)) {
+            let of_single_broker = if reading.asks_for_cluster() { &[] } else { SINGLE_BROKER_DEFAULTS };
+            for (name, value) in FILE_DEFAULTS.iter().chain(of_single_broker).filter(|(name, _)| !self.contains(name)) {
                 let origin = Origin::ContainerImage(image);
                 reading.properties.entry((*name).to_owned()).or_insert_with(|| ((*value).to_owned(), origin));
             }
@@ -261,6 +264,12 @@ struct Reading {
 }
 
 impl Reading {
+    fn asks_for_cluster(&self) -> bool {
+        let is_set =
+            |name| self.get(name).is_some_and(|value| !value.is_empty() && !value.eq_ignore_ascii_case("false"));
+        is_set("OTTLA_CLUSTER") || is_set("OTTLA_JOIN")
+    }
+
     fn get(&self, variable: &str) -> Option<&str> {
         self.variables.get(variable).map(String::as_str).filter(|value| !value.is_empty())
     }

@@ -277,6 +277,16 @@ fn the_defaults_of_an_image_do_not_override_a_users_file() {
 }
 
 #[test]
+fn a_cluster_does_not_get_the_defaults_of_a_single_broker() {
+    for (switch, factor) in
+        [(("OTTLA_CLUSTER", "true"), 3), (("OTTLA_JOIN", "first:9092"), 3), (("OTTLA_CLUSTER", "false"), 1)]
+    {
+        let config = config(&[("KAFKA_CREATE_TOPICS", "a:1:3"), ("KAFKA_NUM_PARTITIONS", "2"), switch]);
+        assert_eq!(config.offsets_topic_replication_factor, factor, "{switch:?}");
+    }
+}
+
+#[test]
 fn empty_roles_count_as_none() {
     let config = config(&[("KAFKA_CFG_PROCESS_ROLES", ""), ("KAFKA_CFG_ZOOKEEPER_CONNECT", "z:2181")]);
     assert!(!config.static_settings().contains("process.roles"));
