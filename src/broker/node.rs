@@ -64,7 +64,7 @@ use crate::cluster::quorum::storage::QuorumStoreError;
 use crate::cluster::{Cluster, ClusterError, ClusterMetrics};
 use crate::config::listener::{Listener, Listeners};
 use crate::config::meta_properties::{self, MetaError, Metadata};
-use crate::config::{BrokerConfig, ConfigError, DeclaredTopic};
+use crate::config::{BrokerConfig, ConfigError};
 use crate::coordinator::replica_log::ReplicaLog;
 use crate::metrics::Registry;
 use crate::net::listener::{NetError, RunningServer, Server};
@@ -271,7 +271,7 @@ pub struct Node {
 struct Beginning {
     config: Arc<BrokerConfig>,
     loggers: Arc<dyn Loggers>,
-    declared: Vec<DeclaredTopic>,
+    declared: bootstrap::Declared,
     identity: Identity,
     presence: Option<Arc<Presence>>,
     unusable: Unusable,
@@ -289,7 +289,7 @@ impl Node {
     /// As [`Self::start`], in a program whose log levels clients may change.
     async fn start_logging(met: Met, loggers: Arc<dyn Loggers>) -> Result<Self, NodeError> {
         let Met { config, presence } = met;
-        let declared = bootstrap::declared(&config)?;
+        let declared = bootstrap::Declared::read(&config)?;
         let adopted = adoption::prepare(&config).await?;
         let config = adopted.with_kafkas_defaults(config)?;
         let (directories, unusable) = directories(&config)?;
@@ -415,7 +415,7 @@ impl Node {
         channels: &Arc<ChannelSecurity>,
         server: Server,
         status: Arc<Status>,
-        declared: &[DeclaredTopic],
+        declared: &bootstrap::Declared,
         adopted: Arc<Adopted>,
         presence: Option<Arc<Presence>>,
     ) -> Result<Self, NodeError> {
@@ -523,10 +523,13 @@ impl Node {
             tasks.spawn(retention_note::keep(Arc::clone(&broker)));
             tasks.spawn(inherited_retention::publish_if_longer(Arc::clone(&broker)));
             progress.takes(Step::MakingDeclaredTopics);
+            let expects_others = presence.is_some() || !broker.cluster.is_only_voter();
             if let Some(presence) = presence {
                 presence.joined();
                 tasks.spawn(adoption::follow_meeting(presence, Arc::clone(&broker), Arc::clone(&status)));
-                bootstrap::wait_for_brokers(&broker, declared).await;
+            }
+            if expects_others {
+                bootstrap::wait_for_brokers(&broker, &declared.topics).await;
             }
             bootstrap::apply(&broker, declared).await?;
         }

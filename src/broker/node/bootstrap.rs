@@ -2,7 +2,8 @@
 //! exist when the broker is ready.
 //!
 //! A declaration can be used again at each start. It never deletes anything: existing topics keep their records, their
-//! additional partitions, and all configuration that the declaration does not name.
+//! additional partitions, and all configuration that the declaration does not name. A value that makes a topic keep
+//! fewer records is set only when somebody has just written it into the file.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -10,18 +11,30 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{CreatePartitionsRequest, IncrementalAlterConfigsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::{info, warn};
 
+use super::metadata_notes::{path_in, read_file};
+use super::retention_note::policy::Policy;
 use crate::api::Broker;
 use crate::cluster::decide::configs::{self, ConfigChange, ConfigChanges, ConfigOp};
 use crate::cluster::decide::{SystemRandomness, no_quota, partitions};
 use crate::cluster::{ClusterError, ConfigResource, Topic};
-use crate::config::{BrokerConfig, ConfigError, DeclaredTopic, bootstrap};
+use crate::config::meta_properties::LAST_RUN;
+use crate::config::{BrokerConfig, ConfigError, DeclaredTopic, TopicConfig, bootstrap, directory_history};
 use crate::peers::leader::Caller;
+use crate::types::blocking::may_block;
+
+/// Has the [`Declarations`] of this node's last start.
+const NOTE: &str = "declared-topics.json";
+
+/// The configurations, by topic.
+type Declarations = BTreeMap<String, Vec<(String, String)>>;
 
 #[derive(Debug, Error)]
 pub enum DeclarationError {
@@ -52,14 +65,27 @@ pub(super) fn declared(config: &BrokerConfig) -> Result<Vec<DeclaredTopic>, Conf
     Ok(declared)
 }
 
-/// Brokers that meet at a ZooKeeper join one by one. The first gives the others time, so that new topics get all replicas.
+pub(super) struct Declared {
+    pub topics: Vec<DeclaredTopic>,
+    is_new_node: bool,
+}
+
+impl Declared {
+    /// Call it before this start writes to the log directories.
+    pub fn read(config: &BrokerConfig) -> Result<Self, ConfigError> {
+        let is_new_node = !config.log_dirs().iter().any(|directory| directory.join(LAST_RUN).exists());
+        Ok(Self { topics: declared(config)?, is_new_node })
+    }
+}
+
+/// The brokers of a new cluster register one by one. The first gives the others time, so that new topics get all replicas.
 pub(super) async fn wait_for_brokers(broker: &Broker, declared: &[DeclaredTopic]) {
     const LIMIT: Duration = Duration::from_secs(10);
     const PAUSE: Duration = Duration::from_millis(100);
 
     let lacks_brokers = |wanted: &DeclaredTopic| {
         let image = broker.cluster.image();
-        let replicas = wanted.replicas.and_then(|replicas| usize::try_from(replicas).ok()).unwrap_or(1);
+        let replicas = usize::try_from(replication_factor(broker, wanted)).unwrap_or(1);
         image.topic(&wanted.name).is_none() && image.brokers().count() < replicas
     };
     let began = Instant::now();
@@ -69,16 +95,38 @@ pub(super) async fn wait_for_brokers(broker: &Broker, declared: &[DeclaredTopic]
 }
 
 /// Creates or changes the declared topics. Returns when their partitions have leaders.
-pub(super) async fn apply(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Result<(), DeclarationError> {
+pub(super) async fn apply(broker: &Arc<Broker>, declared: &Declared) -> Result<(), DeclarationError> {
+    let Declared { topics: declared, is_new_node } = declared;
+    if declared.is_empty() {
+        return Ok(());
+    }
+
+    let config = broker.config();
+    let directory = &config.metadata_log_dir();
+    let now: Declarations = declared.iter().map(|topic| (topic.name.clone(), topic.configs.clone())).collect();
+    let noted: io::Result<Option<Declarations>> = may_block(|| read_file(&path_in(directory, NOTE)));
+    let earlier = match &noted {
+        Ok(Some(earlier)) => earlier,
+        Ok(None) if !is_new_node => &Declarations::new(),
+        // Nothing shows that the file was edited.
+        _ => &now,
+    };
+
     for wanted in declared {
         let image = broker.cluster.image();
         match image.topic(&wanted.name) {
             None => create(broker, wanted).await?,
             Some(there) => {
                 extend(broker, wanted, there).await?;
-                configure(broker, wanted).await?;
+                configure(broker, wanted, earlier.get(&wanted.name).map_or(&[], Vec::as_slice)).await?;
             }
         }
+    }
+
+    if !noted.is_ok_and(|noted| noted.as_ref() == Some(&now))
+        && let Err(error) = may_block(|| directory_history::write(directory, NOTE, &now))
+    {
+        warn!(%error, "cannot note the declared topics, so the next start sets their configurations again");
     }
     Ok(())
 }
@@ -102,21 +150,21 @@ fn topic_name(wanted: &DeclaredTopic) -> TopicName {
     TopicName(StrBytes::from_string(wanted.name.clone()))
 }
 
-async fn create(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), DeclarationError> {
+/// -1 if nobody has chosen one. The controller must learn that, so that the topic can grow.
+fn replication_factor(broker: &Broker, wanted: &DeclaredTopic) -> i16 {
     let config = broker.config();
-    let brokers = i16::try_from(broker.cluster.image().brokers().count()).unwrap_or(i16::MAX).max(1);
-    if let (topic, Some(asked)) = (&wanted.name, wanted.replicas.filter(|asked| *asked > brokers)) {
-        warn!(
-            topic,
-            asked, brokers, "the declared topic wants more replicas than there are brokers; it gets one on each broker"
-        );
-    }
-    // If nobody has chosen a factor, the controller must learn that, so that the topic can grow.
     let may_grow = config.is_controller() || broker.cluster.image().is_balancing();
     let preset = match config.origin("default.replication.factor") {
         None if may_grow => -1,
         _ => i16::try_from(config.default_replication_factor).unwrap_or(i16::MAX),
     };
+    wanted.replicas.filter(|replicas| *replicas != -1).unwrap_or(preset)
+}
+
+async fn create(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), DeclarationError> {
+    let config = broker.config();
+    let brokers = i16::try_from(broker.cluster.image().brokers().count()).unwrap_or(i16::MAX).max(1);
+    let asked = replication_factor(broker, wanted);
     let configs = wanted.configs.iter().map(|(key, value)| {
         CreatableTopicConfig::default()
             .with_name(StrBytes::from_string(key.clone()))
@@ -125,10 +173,19 @@ async fn create(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), Decl
     let topic = CreatableTopic::default()
         .with_name(topic_name(wanted))
         .with_num_partitions(wanted.partitions.unwrap_or(config.num_partitions))
-        .with_replication_factor(wanted.replicas.filter(|replicas| *replicas != -1).unwrap_or(preset).min(brokers))
+        .with_replication_factor(asked.min(brokers))
         .with_configs(configs.collect());
     broker.quorum_leader.ensure_topic(topic, config).await.map_err(|reason| refused(wanted, reason))?;
     info!(topic = wanted.name, "created a declared topic");
+
+    if asked > brokers && broker.cluster.image().is_balancing() {
+        broker.cluster.want_replicas(wanted.name.clone(), asked.unsigned_abs()).await?;
+    } else if asked > brokers {
+        warn!(
+            topic = wanted.name,
+            asked, brokers, "the declared topic wants more replicas than there are brokers; it gets one on each broker"
+        );
+    }
     Ok(())
 }
 
@@ -170,25 +227,55 @@ fn keeps_current_value(config: &BrokerConfig, wanted: &DeclaredTopic, key: &str)
     is_from_variable && (key == "cleanup.policy" || key.contains("retention.") || key.contains("compaction.lag."))
 }
 
-/// Sets the declared configurations that differ.
-async fn configure(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), DeclarationError> {
+/// Whether the topic would keep fewer records with this value.
+fn keeps_less(broker: &Broker, topic: &str, (key, value): &(String, String)) -> bool {
+    let (image, config) = (broker.cluster.image(), broker.config());
+    let current = image.configs(&ConfigResource::topic(topic));
+    let mut overrides: BTreeMap<&str, &str> =
+        current.iter().flat_map(|configs| configs.iter()).map(|(key, value)| (&**key, &**value)).collect();
+    let policy = |overrides: &BTreeMap<&str, &str>| {
+        TopicConfig::resolve(&config, overrides).ok().map(|topic| Policy::of(&topic, &config, &image))
+    };
+
+    let before = policy(&overrides);
+    overrides.insert(key, value);
+    policy(&overrides).zip(before).is_some_and(|(after, before)| after.keeps_less_than(before))
+}
+
+/// Sets the declared configurations that differ. `earlier` has those of the last start.
+async fn configure(
+    broker: &Arc<Broker>,
+    wanted: &DeclaredTopic,
+    earlier: &[(String, String)],
+) -> Result<(), DeclarationError> {
     let resource = ConfigResource::topic(wanted.name.as_str());
     let image = broker.cluster.image();
     let current = image.configs(&resource);
-    let differs = |(key, value): &&(String, String)| {
+    let differs = |pair: &&(String, String)| {
+        let (key, value) = pair;
         let have = current.and_then(|configs| configs.get(key.as_str())).map(|have| &**have);
         if have == Some(value.as_str()) {
             return false;
         }
 
+        let have = have.unwrap_or("the broker's default");
         if keeps_current_value(&broker.config(), wanted, key) {
-            let have = have.unwrap_or("the broker's default");
             warn!(
                 topic = wanted.name,
                 key,
                 have,
                 declared = value,
                 "KAFKA_CREATE_TOPICS does not change what a topic deletes; use `ottla configs` for that"
+            );
+            return false;
+        }
+        if earlier.contains(pair) && keeps_less(broker, &wanted.name, pair) {
+            warn!(
+                topic = wanted.name,
+                key,
+                have,
+                declared = value,
+                "a declared topic has been changed to keep more records, and stays so. Change the declaration, or use `ottla configs`"
             );
             return false;
         }
@@ -307,6 +394,24 @@ pub mod tests {
                 "partitions are never removed
 "
             );
+            node.stop().await;
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn only_an_edited_declaration_shortens_a_retention() {
+        use crate::cluster::decide::configs::{ConfigChange, ConfigOp};
+
+        let folder = tempfile::tempdir().unwrap();
+        // The declared value, the value after the start, and what an operator sets then.
+        for (declared, expected, set) in [("5", "5", "9"), ("5", "9", "1"), ("5", "5", "9"), ("6", "6", "6")] {
+            let declaration = format!("topics: [{{name: a, configs: {{retention.ms: {declared}}}}}]");
+            let node = start(folder.path(), &declaration).await.unwrap();
+            assert_eq!(topic(&node, "a"), Some((2, vec![format!("retention.ms={expected}")])));
+
+            let changes = [("retention.ms".into(), ConfigChange { op: ConfigOp::Set, value: Some(set.into()) })];
+            let resource = crate::cluster::ConfigResource::topic("a");
+            super::set_configs(&node.broker, resource, changes.into()).await.unwrap().unwrap();
             node.stop().await;
         }
     }

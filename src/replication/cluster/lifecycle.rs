@@ -286,6 +286,14 @@ impl Cluster {
         }
     }
 
+    /// Needs balancing to be on.
+    pub async fn want_replicas(&self, topic: String, replicas: u16) -> Result<(), ClusterError> {
+        match self.ask_leader(BrokerRequest::WantReplicas { topic, replicas }).await? {
+            BrokerAnswer::ReplicasWanted => Ok(()),
+            other => Err(refusal(other)),
+        }
+    }
+
     /// Adds these to the metadata.
     pub async fn report_lost_tails(&self, tails: &[(TopicIdPartition, LostTail)]) -> Result<(), ClusterError> {
         for some in tails.chunks(REPORTED_AT_ONCE) {

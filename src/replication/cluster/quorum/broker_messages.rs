@@ -119,6 +119,11 @@ pub enum BrokerRequest {
     RaiseMinInSync(i32),
     /// The in-sync replicas have all that these leaders have acknowledged, or will acknowledge.
     Drained(Vec<PartitionLeader>),
+    /// A declared topic was created with fewer replicas than it should have, because brokers were missing.
+    WantReplicas {
+        topic: String,
+        replicas: u16,
+    },
 }
 
 impl BrokerRequest {
@@ -137,7 +142,7 @@ impl BrokerRequest {
             Self::NoteRetention { .. } => crate::cluster::static_retention::NOTES_SINCE,
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
             Self::Drained(_) => DRAINS_SINCE,
-            Self::Usage { .. } => BALANCE_SINCE,
+            Self::Usage { .. } | Self::WantReplicas { .. } => BALANCE_SINCE,
             Self::Shrink { .. } => VERIFIED_DROPS_SINCE,
             Self::RegisterRewound { .. }
             | Self::LostTails(_)
@@ -205,6 +210,7 @@ pub enum BrokerAnswer {
     CommittedOffset(i64),
     MinInSyncRaised,
     DrainsNoted,
+    ReplicasWanted,
 }
 
 impl From<ApiError> for BrokerAnswer {

@@ -13,7 +13,7 @@ use crate::cluster::decide::brokers::{self, Newcomer};
 use crate::cluster::decide::losses::{self, FoundDirectory, Lacks};
 use crate::cluster::decide::rewinds::{self, Rewind};
 use crate::cluster::decide::{
-    archives, configs, forgotten_epochs, forgotten_replicas, isr, producer_ids, schemas, shrinking,
+    archives, configs, forgotten_epochs, forgotten_replicas, growth, isr, producer_ids, schemas, shrinking,
 };
 use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::quorum::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat};
@@ -94,6 +94,10 @@ impl Voter {
             BrokerRequest::Drained(leaders) => {
                 self.drains.note(&self.image(), leaders);
                 Ok(BrokerAnswer::DrainsNoted)
+            }
+            BrokerRequest::WantReplicas { topic, replicas } => {
+                let decided = self.propose(move |image| growth::want_replicas(image, &topic, replicas)).await;
+                decided.map(|_| BrokerAnswer::ReplicasWanted)
             }
             BrokerRequest::NoteRetention { id, defaults } => {
                 let decided = self.propose(move |image| static_retention::note(image, id, &defaults)).await;

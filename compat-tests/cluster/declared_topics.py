@@ -1,0 +1,44 @@
+"""Topics that the nodes of a cluster declare, and defaults that their properties give to topics."""
+
+import threading
+
+from joining import machines, ready
+from nodes import Cluster, eventually, tool
+
+
+def test_a_declared_topic_gets_all_its_replicas_in_a_new_cluster() -> None:
+    cluster = Cluster(voters=2, outside=1)
+    declaration = cluster.folder / "topics.yaml"
+    declaration.write_text("topics: [{name: records, replicas: 3}]")
+    for node in cluster.nodes.values():
+        node.settings["ottla.bootstrap.file"] = declaration
+
+    # The last broker comes a little after the quorum has formed.
+    late = cluster.nodes.pop(3)
+    start_late = threading.Timer(2, late.start)
+    start_late.start()
+    with cluster:
+        start_late.join()
+        cluster.nodes[3] = late
+        assert "ReplicationFactor: 3" in tool("topics", "--describe", "--topic", "records", node=cluster.nodes[1])
+
+
+def test_a_minimum_compaction_lag_above_one_brokers_maximum_holds_there_too() -> None:
+    lag = "log.cleaner.min.compaction.lag.ms=604800000"
+    cluster = Cluster(voters=1, outside=1)
+    first, limited = cluster.nodes.values()
+    limited.settings["log.cleaner.max.compaction.lag.ms"] = 86_400_000
+    with cluster:
+        tool("configs", "--alter", "--broker-defaults", "--add-config", lag, node=first)
+        eventually("it has the lag", lambda: f"  {lag} " in tool("configs", "--describe", "--all", "--broker", 2, node=limited), within_s=30)
+
+
+def test_a_declared_topic_gets_its_replicas_as_nodes_join() -> None:
+    with machines(2) as (first, second):
+        declaration = first.folder / "topics.yaml"
+        first.folder.mkdir(exist_ok=True)
+        declaration.write_text("topics: [{name: records, replicas: 2}]")
+        first.settings["ottla.bootstrap.file"] = declaration
+        ready(first.start("--cluster"))
+        ready(second.start("--join", first.bootstrap))
+        eventually("it has both replicas", lambda: [len(ids) for ids in first.replicas("records", "Isr")] == [2], within_s=60)
