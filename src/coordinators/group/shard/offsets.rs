@@ -187,7 +187,8 @@ impl GroupShard {
         // Offsets of what a restore has taken from the metadata are kept, but they mean nothing for now.
         let is_shown = |partition: i32, entry: &Entry| {
             let topic_id = entry.value.topic_id;
-            topic_id.is_nil() || view.image.partition(&TopicIdPartition { topic_id, partition }).is_some()
+            let exists = view.image.partition(&TopicIdPartition { topic_id, partition }).is_some();
+            exists || topic_id.is_nil() || view.image.was_deleted(&topic_id)
         };
         let fetch = |topic: &Arc<str>, topic_id: &Uuid, partition: i32| {
             if known && require_stable && self.offsets.has_pending(group_id, topic, partition) {
