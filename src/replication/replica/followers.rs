@@ -35,6 +35,8 @@ struct Follower {
     caught_up_at: Option<Instant>,
     /// When its last fetch came, and where the leader's log ended then.
     last_fetch: Option<(Instant, i64)>,
+    /// Whether its last fetch was at the end of the log, even if its broker was absent then.
+    had_all: bool,
     /// It has all its records from this leader, and has not been in sync with them yet.
     is_new_copy: bool,
     /// Whether the quorum may elect it without an unclean election.
@@ -55,6 +57,7 @@ impl Follower {
             log_start_offset: UNKNOWN,
             caught_up_at,
             last_fetch: None,
+            had_all: false,
             is_new_copy: false,
             is_counted_on: true,
             owes_progress: false,
@@ -275,6 +278,7 @@ impl Followers {
         follower.is_new_copy &= fetch.broker_epoch == follower.broker_epoch;
         follower.owes_progress &= fetch.fetch_offset == follower.end_offset && fetch.fetch_offset < end_offset;
         follower.end_offset = fetch.fetch_offset;
+        follower.had_all = fetch.fetch_offset >= end_offset;
         follower.longer_end = None;
         follower.broker_epoch = fetch.broker_epoch;
         follower.log_start_offset = fetch.log_start_offset;
@@ -400,7 +404,9 @@ impl Followers {
         let is_drained = match self.leaving_from {
             None => true,
             // They pile up behind a high watermark that stands still.
-            Some(_) if self.are_too_few() => self.is_recent(follower) || follower.end_offset >= self.end_offset,
+            Some(_) if self.are_too_few() => {
+                self.is_recent(follower) || (follower.had_all && follower.end_offset >= self.end_offset)
+            }
             Some(offset) => high_watermark >= offset,
         };
 
@@ -507,6 +513,24 @@ mod tests {
         assert!(!followers.has_newcomer(5));
         followers.fetched(&fetch(2, 100), 100, false);
         assert!(followers.has_newcomer(5));
+
+        // An idle partition is not fetched again when its follower is unfenced.
+        followers.lost(2);
+        followers.fetched(&fetch(2, 100), 100, true);
+        assert!(followers.has_newcomer(5));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nobody_joins_a_leader_that_is_moved_away_until_its_earlier_writes_are_committed() {
+        let mut followers = Followers::new(ME, &state(&[1, 2]), LAG, 0);
+        followers.appended(100, 1);
+        let rare = RarePartitionState { removing_replicas: [ME].into_iter().collect(), ..Default::default() };
+        followers.update(ME, &PartitionState { rare: Some(Box::new(rare)), ..next(&[1, 2], 1) });
+        followers.appended(200, 1);
+
+        followers.fetched(&fetch(3, 100), 200, false);
+        assert!(!followers.has_newcomer(5));
+        assert!(followers.has_newcomer(100));
     }
 
     #[tokio::test(start_paused = true)]
