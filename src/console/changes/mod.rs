@@ -86,9 +86,9 @@ impl Change {
 
 /// Ends when the user leaves. A change that still waits for the quorum is then not tried again, because the user may
 /// undo it through another node.
-struct Presence<'a>(&'a Visit);
+struct WaitingUser<'a>(&'a Visit);
 
-impl Drop for Presence<'_> {
+impl Drop for WaitingUser<'_> {
     fn drop(&mut self) {
         self.0.context.connection.note_end();
     }
@@ -112,7 +112,7 @@ pub async fn make(visit: &Visit, plan: BoxFuture<'_, Result<Plan, Fault>>, is_dr
         return Err(FaultKind::Conflict.because(why));
     }
     let context = visit.context.clone();
-    let _presence = Presence(visit);
+    let _user = WaitingUser(visit);
     // In a task of its own: a user who leaves must not leave half a change, or one that the log lacks.
     let made = tokio::spawn(async move {
         let result = work.await;
