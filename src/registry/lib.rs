@@ -226,12 +226,8 @@ impl SchemaRegistry {
     }
 
     /// Returns when the change is committed. Call [`Self::catch_up`] first: it fails quickly if the leader is silent.
-    pub async fn change(self: &Arc<Self>, change: Change) -> Result<Value> {
-        self.change_for(change, None).await
-    }
-
-    /// As [`Self::change`]. `user` is for a node that cannot check rights itself.
-    pub async fn change_for(self: &Arc<Self>, change: Change, user: Option<UncheckedUser>) -> Result<Value> {
+    /// `user` is for a node that cannot check rights itself.
+    pub async fn change(self: &Arc<Self>, change: Change, user: Option<UncheckedUser>) -> Result<Value> {
         let (change, mut deadline) = (Arc::new(change), Instant::now() + LEADER_PATIENCE);
         if self.leader() == Ok(None) {
             // A request that is refused, or changes nothing, creates no topic.

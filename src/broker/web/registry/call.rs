@@ -139,7 +139,7 @@ impl Call {
             address: connection.client_address,
             operations: self.unchecked.lock().clone(),
         });
-        self.registry().change_for(change, user).await
+        self.registry().change(change, user).await
     }
 
     pub fn may_read(&self, subject: &str) -> bool {
