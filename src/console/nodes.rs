@@ -110,7 +110,7 @@ impl Console {
 
         let is_from_node = image.broker(own_id).is_some_and(|own| asked.incarnation_id == Some(own.incarnation_id));
         if !is_from_node && image.format_version() >= CHECKED_CALLERS_SINCE {
-            return Err("only nodes may send tasks, and they must know its last start".to_owned());
+            return Err("only nodes may send tasks. If it has just restarted, try again".to_owned());
         }
 
         let client = self.status.clients().ok_or("it is starting")?.connect(asked.principal, asked.address);
