@@ -11,6 +11,7 @@ import urllib.request
 from nodes import Cluster, Node, eventually, tool
 from overdue_changes import retention
 from raw_batches import ask
+from wire.codec import unsigned_varint
 
 DESCRIBE_CLUSTER = 60
 CONSOLE_CALL = 20_020
@@ -33,15 +34,11 @@ def close_orders(node: Node) -> None:
     tool("acls", "--add", "--deny-principal", "User:*", "--operation", "All", "--topic", "orders", node=node)
 
 
-def varint(number: int) -> bytes:
-    return bytes([number]) if number < 128 else bytes([number % 128 + 128]) + varint(number // 128)
-
-
 def call(node: Node, tag: int, question: object) -> bytes:
     """Sends one of Ottla's own calls. Returns the whole response."""
     text = json.dumps(question).encode()
-    header = struct.pack(">hhih", DESCRIBE_CLUSTER, 0, 1, -1) + varint(0)
-    request = header + b"\0" + varint(1) + varint(tag) + varint(len(text)) + text
+    header = struct.pack(">hhih", DESCRIBE_CLUSTER, 0, 1, -1) + unsigned_varint(0)
+    request = header + b"\0" + unsigned_varint(1) + unsigned_varint(tag) + unsigned_varint(len(text)) + text
     with socket.create_connection((node.host, node.port), timeout=60) as connection:
         connection.sendall(struct.pack(">i", len(request)) + request)
         response = connection.makefile("rb")
