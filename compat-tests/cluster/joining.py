@@ -130,6 +130,7 @@ def test_the_first_node_with_a_new_disk_makes_no_second_cluster() -> None:
         first.tool("console-producer", "--topic", "letters", given="Meanwhile\n")
         ready(second.start(), third.start())
         assert "has begun a second cluster" in first.refusal()
+        assert "Delete neither folder" in first.new_log
         assert "is in another cluster" in first.start("--join", second.bootstrap).refusal()
 
         reader.folder.mkdir()
@@ -202,6 +203,40 @@ def test_a_closed_cluster_has_nodes_with_one_role() -> None:
         for machine in all_four:
             port = int(machine.settings["listeners"].rsplit(":", 1)[1])
             assert not brokers.serves(port), "it answers without TLS"
+
+
+def grow_onto_the_folder_of_a_removed_node(first: Machine, second: Machine, *secrets: str) -> None:
+    """As in Kubernetes, where the volume claim of a removed node outlasts its cluster."""
+    ready(first.start("--cluster", *secrets), second.start("--join", first.bootstrap, *secrets))
+    first.tool("nodes", "remove", second.id, "--fewer-replicas", "--wait")
+    until("it knows of its removal", lambda: "is removed from the cluster and idles" in second.log)
+    assert second.stop() == 0
+    first.kill()
+    first.empty()
+
+    ready(first.start())
+    first.tool("console-producer", "--topic", "letters", given="Dearest\n")
+    second.start("--cluster", *secrets)
+    until("one of them ends", lambda: first.process.poll() is not None or second.process.poll() is not None)
+    assert first.is_ready()
+    assert "let it join with an empty folder" in second.refusal()
+
+    second.empty()
+    ready(second.start("--join", first.bootstrap, *secrets))
+    eventually("the topic has grown", lambda: first.is_ready() and first.replicas("letters", "Isr") == [{1, 2}])
+    assert first.first_letter() == "Dearest"
+
+
+@Schedule(seconds=25)
+def test_the_folder_of_a_removed_node_stops_no_later_cluster() -> None:
+    with machines(2) as (first, second):
+        grow_onto_the_folder_of_a_removed_node(first, second)
+
+
+@Schedule(seconds=25)
+def test_the_folder_of_a_removed_node_stops_no_later_cluster_with_the_same_token() -> None:
+    with machines(2, "SASL_SSL") as (first, second):
+        grow_onto_the_folder_of_a_removed_node(first, second, "--token", str(common_token(first, second)))
 
 
 @Schedule(seconds=10)

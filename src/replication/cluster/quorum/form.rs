@@ -87,6 +87,7 @@ struct Met {
     members: BTreeMap<MemberId, BasicNode>,
     missing: Vec<String>,
     objection: Option<String>,
+    is_there_another_cluster: bool,
     is_there_a_quorum: bool,
     has_met_itself: bool,
 }
@@ -252,6 +253,9 @@ impl Founder {
             if is_unsettled || logged.is_some_and(|logged| logged != own) || self.watch.standing().misses_leader {
                 self.others.extend(self.members());
                 let met = self.meet(true).await;
+                if let Some(why) = self.left_over(&met) {
+                    return Some(why);
+                }
                 if met.is_there_a_quorum && Instant::now() >= search_at {
                     self.find_members().await;
                     search_at = Instant::now() + SEARCH_AFTER;
@@ -347,17 +351,35 @@ impl Founder {
         Some(why)
     }
 
+    /// Why this node must stop: it was removed, and another cluster has taken the place of its own. Kubernetes keeps the
+    /// volume of a removed node, and gives it to a later cluster that grows.
+    fn left_over(&self, met: &Met) -> Option<String> {
+        let Network { member, cluster_id, quorum, .. } = &self.network;
+        let node_id = member.node_id;
+        let is_replaced = met.is_there_another_cluster || quorum.has_just_rejected();
+
+        (is_replaced && quorum.has_removed(node_id) && self.watch.standing().misses_leader).then(|| {
+            format!(
+                "this folder is left from node {node_id}, which was removed from cluster {cluster_id} and has handed over its replicas. Another cluster runs at the controllers' addresses now. \
+                 To add this node to that cluster, let it join with an empty folder. In Kubernetes, delete this pod and its volume claim. Keep the folders of all other nodes"
+            )
+        })
+    }
+
     /// `--cluster` with an empty folder cannot know of its former cluster while all other nodes are down.
+    ///
+    /// A folder of a cluster that was given up looks the same from here, so the advice must be safe in both cases.
+    /// A removed node is no seeker: it has no records to miss.
     fn second_cluster(&self) -> Option<String> {
         let seen = self.elsewhere.seen();
         let (seeker, cluster) = seen.seeker?;
         let is_other = seen.is_other_quorum || cluster != self.network.cluster_id;
         (self.founding.is_self_managed && is_other).then(|| {
             format!(
-                "this node has begun a second cluster: node {seeker} of cluster {cluster} knows it from before its folder was emptied. \
-                 What was written here since then is only in this node's folder. Move that folder to a safe place, and start this node again to return to its former cluster; if it was the only voter, restore its backup first. \
-                 To read the moved folder, start a broker on it with other ports. \
-                 If instead that cluster is given up, stop its nodes, and start this one again"
+                "either this node has begun a second cluster, or node {seeker} runs on a folder of an earlier one: that node is of cluster {cluster}, and knows this node with another folder. \
+                 Delete neither folder: each may have the only copy of its cluster's records. \
+                 To keep this node's cluster, stop node {seeker} and the other nodes of the earlier cluster, and start this node again if it has stopped. They can join with new folders. \
+                 Only if this node has lost its disk and you want the earlier cluster back, follow 'A second cluster' in docs/cluster.md"
             )
         })
     }
@@ -465,6 +487,7 @@ impl Founder {
                 Ok(other) => met.missing.push(format!("node {node} answers {}", other.name())),
                 Err(error @ TransportError::Refused { refusal: Refusal::OtherCluster { .. }, .. }) => {
                     met.objection = Some(error.to_string());
+                    met.is_there_another_cluster = true;
                 }
                 Err(error) => met.missing.push(error.to_string()),
             }

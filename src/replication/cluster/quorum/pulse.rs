@@ -112,8 +112,13 @@ impl Pulser {
             return;
         }
         let (member, own) = (self.network.member, self.network.addresses.own());
-        let introduction =
-            Introduction { member, address: own, voters: (self.voters)(), has_log: true, objection: None };
+        let mut voters = (self.voters)();
+        if self.network.quorum.has_removed(member.node_id) {
+            // A later cluster may run at this address. Its only voter would stop if this node counted it as its own.
+            voters.remove(&voter);
+        }
+
+        let introduction = Introduction { member, address: own, voters, has_log: true, objection: None };
         if let Err(error) = self.network.ask(voter, address, None, Request::Meet(introduction)).await {
             tracing::debug!(%error, "a voter has not heard of its quorum");
         }

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::cluster::MetadataImage;
+use crate::cluster::metadata::balance::NodeMark;
 use crate::cluster::metadata::format::{FEATURE, decode_first, encode};
 use crate::cluster::metadata::lineage::{KEPT_WRITERS, Lineage};
 use crate::cluster::metadata::members::MemberChange;
@@ -139,6 +140,16 @@ impl OwnQuorum {
         true
     }
 
+    /// Whether a node of another quorum was heard within about a minute.
+    pub(crate) fn has_just_rejected(&self) -> bool {
+        self.logged_at.lock().is_some_and(|at| at.elapsed() < LOGGED_EVERY)
+    }
+
+    /// Whether this quorum has removed the node, which then has no replicas and no vote.
+    pub(crate) fn has_removed(&self, node: BrokerId) -> bool {
+        self.publisher.image().node_mark(node) == Some(NodeMark::Removed)
+    }
+
     /// What a broker without metadata waits for.
     pub(crate) fn awaited(&self) -> String {
         match *self.logged_at.lock() {
@@ -151,7 +162,8 @@ impl OwnQuorum {
 fn advice() -> String {
     format!(
         "two metadata quorums have this cluster id, because a controller has begun anew with an empty folder. Their nodes ignore each other, and keep their records. \
-         Stop the nodes of the new quorum, and move their folders to a safe place. Start the former controllers, or restore their backup, and then the stopped nodes. \
+         Delete no folder before you know which quorum has the records that you need. To keep the new quorum, stop the nodes of the former one. \
+         To return to the former one, stop the nodes of the new quorum, and move their folders to a safe place. Start the former controllers, or restore their backup, and then the stopped nodes. \
          To give up a node's quorum and its topics instead, restart it without quorum/ (a controller) or {FILE} (a broker) in its metadata log directory"
     )
 }

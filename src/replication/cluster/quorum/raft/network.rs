@@ -180,6 +180,9 @@ impl Network {
             Request::Append(append) if !append.entries.is_empty() => quorum_id::Effect::Appends,
             _ => quorum_id::Effect::None,
         };
+        // The only voter of a later cluster stops if somebody looks for its former self. A removed node must not cause that.
+        let is_removed_broker = matches!(request, Request::Broker(_)) && self.quorum.has_removed(self.member.node_id);
+        let to = to.filter(|_| !is_removed_broker);
         let message = Message { cluster_id: self.cluster_id.clone(), from: self.member, to, request };
         let mut bytes = message::to_bytes(since, &message).map_err(|error| wrong(node, address, error.to_string()))?;
         // Nodes of older versions do not look that far.
