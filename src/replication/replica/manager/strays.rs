@@ -13,11 +13,17 @@
 //! compared its records with its own. And it stays while this broker's metadata may be old: the partition may have lost its
 //! new replicas since.
 //!
+//! Disks and objects fail while a stray waits. So a handover counts only if the stray can go at once, and checks that
+//! had a long pause are repeated. A lone leader must also answer just before the deletion.
+//!
 //! Callers pass an image that contains everything that was committed before the start, so no partition in use is
 //! touched.
 
 use futures_util::future::join_all;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 use super::super::rows::{self, CREATED_AT, SECOND_COPY, STRAY_KEPT, STRAY_SINCE, row};
@@ -36,38 +42,68 @@ const MOST_BY_OTHERS: i64 = 1000;
 /// In the place of a time, if this broker has seen the replica move away. Every delay since then is over.
 const MOVED_AWAY: i64 = i64::MIN;
 
+/// After a longer pause, earlier checks prove nothing. It is several times the minute between two rounds, so that one
+/// failed request does not repeat hours of downloads.
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stray {
     since_ms: i64,
     /// Whether the metadata has surely seen the partition and its end. If not, it is never removed.
     is_over: bool,
+    checks: Checks,
+    /// Whether the log has said that it stays, because of an unclean election or the leader's damage.
+    is_reported: bool,
+}
+
+/// What this broker has seen of the other copies of a stray's records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Checks {
     /// The bucket has its records below this offset.
     verified_end: i64,
     /// Whether the object with the next record is lost.
     has_last_copy: bool,
     /// The leader has read its own records below this offset.
     scrubbed_end: i64,
-    /// Which leader that was. `None` if any leader will do, because a handover has checked all replicas.
+    /// Which leader that was.
     scrubbed_by: Option<BrokerId>,
-    /// Whether the log has said that it stays, because of an unclean election or the leader's damage.
-    is_reported: bool,
+    /// When a handover ended, which has checked the replicas that stay.
+    handed_over_at: Option<Instant>,
+    /// When one of the two ends last moved.
+    advanced_at: Option<Instant>,
+    /// Whether a part of the checks was made before a long pause.
+    has_paused: bool,
+}
+
+impl Checks {
+    fn is_outdated(&self) -> bool {
+        self.has_paused || self.advanced_at.is_some_and(|at| at.elapsed() > LONGEST_PAUSE)
+    }
+
+    fn note_advance(&mut self) {
+        self.has_paused = self.is_outdated();
+        self.advanced_at = Some(Instant::now());
+    }
+
+    /// The offsets that this leader must still read. The last one is always among them: the metadata learns only
+    /// later that a broker or its disk has failed.
+    fn unread(&self, leader: BrokerId, row: &PartitionRow) -> Range<i64> {
+        let is_handed_over = self.handed_over_at.is_some_and(|at| at.elapsed() <= LONGEST_PAUSE);
+        let scrubbed_end = if self.scrubbed_by == Some(leader) { self.scrubbed_end } else { 0 };
+
+        let last_offset = row.log_end_offset.saturating_sub(1);
+        let start_offset = if is_handed_over { last_offset } else { scrubbed_end.min(last_offset) };
+        start_offset.max(row.log_start_offset)..row.log_end_offset
+    }
 }
 
 impl Stray {
     fn new(since_ms: i64, is_over: bool) -> Self {
-        Self {
-            since_ms,
-            is_over,
-            verified_end: 0,
-            has_last_copy: false,
-            scrubbed_end: 0,
-            scrubbed_by: None,
-            is_reported: false,
-        }
+        Self { since_ms, is_over, checks: Checks::default(), is_reported: false }
     }
 
     pub(super) fn lost_offset(self) -> Option<i64> {
-        self.has_last_copy.then_some(self.verified_end)
+        self.checks.has_last_copy.then_some(self.checks.verified_end)
     }
 }
 
@@ -173,7 +209,7 @@ impl ReplicaManager {
 
     /// Makes a stray of a replica that this process has served. It goes as soon as that is safe, without a delay.
     pub(super) fn suspend(&self, image: &MetadataImage, partition: Arc<Partition>) {
-        let scrubbed_end = if partition.is_handed_over() { i64::MAX } else { 0 };
+        let checks = Checks { handed_over_at: partition.is_handed_over().then(Instant::now), ..Checks::default() };
         partition.suspend();
         let (id, log) = (partition.id(), partition.log());
         let place = log.place();
@@ -192,7 +228,7 @@ impl ReplicaManager {
         // If this fails, the next start sets it aside like any other stray.
         let _ = log.store_rows(state);
 
-        let stray = Some(Stray { scrubbed_end, ..Stray::new(MOVED_AWAY, is_over) });
+        let stray = Some(Stray { checks, ..Stray::new(MOVED_AWAY, is_over) });
         let found = Found { store, row, standing: Standing::Current { moves: 0 }, stray, suspended: Some(partition) };
         self.found.write().insert(id, found);
         self.has_suspended.notify_one();
@@ -210,13 +246,37 @@ impl ReplicaManager {
         has_records && !partition.is_handed_over() && self.lone_leader(image, &partition.id()).is_some()
     }
 
+    /// Whether the bucket and the leader have the stray's records now.
+    async fn has_other_copy(&self, image: &MetadataImage, found: &Found) -> bool {
+        let id = &found.row.id;
+        if !self.finish_checks(image, found).await {
+            self.change_checks(id, |checks| checks.handed_over_at = None);
+            return false;
+        }
+        if self.checks(id).is_some_and(|checks| !checks.is_outdated()) {
+            return true;
+        }
+
+        // Only now, or a stray that waits for weeks would download its objects again and again.
+        self.change_checks(id, |checks| *checks = Checks::default());
+        self.finish_checks(image, found).await
+    }
+
+    async fn finish_checks(&self, image: &MetadataImage, found: &Found) -> bool {
+        let is_in_bucket = self.is_in_bucket(image, found).await.unwrap_or_else(|error| {
+            debug!(partition = %found.row.id, %error, "a former replica stays until the bucket answers");
+            false
+        });
+        is_in_bucket && self.is_leader_intact(image, found).await
+    }
+
     /// Whether the partition can do without the stray's records. The next call goes on where this one has stopped.
     async fn is_leader_intact(&self, image: &MetadataImage, found: &Found) -> bool {
         let id = found.row.id;
-        let (Some((brokers, leader)), Some(stray)) = (self.lone_leader(image, &id), found.stray) else { return true };
+        let Some((brokers, leader)) = self.lone_leader(image, &id) else { return true };
+        let Some(checks) = self.checks(&id) else { return false };
 
-        let scrubbed_end = if stray.scrubbed_by.is_none_or(|reader| reader == leader) { stray.scrubbed_end } else { 0 };
-        let mut unread = scrubbed_end.max(found.row.log_start_offset)..found.row.log_end_offset;
+        let mut unread = checks.unread(leader, &found.row);
         if unread.is_empty() {
             return true;
         }
@@ -239,7 +299,11 @@ impl ReplicaManager {
                     return false;
                 }
             }
-            self.change_stray(&id, |stray| (stray.scrubbed_end, stray.scrubbed_by) = (unread.start, Some(leader)));
+            self.change_checks(&id, |checks| {
+                checks.scrubbed_end = unread.start;
+                checks.scrubbed_by = Some(leader);
+                checks.note_advance();
+            });
         }
         info!(partition = %id, leader, "the leader has read its own copy of a former replica's records");
         true
@@ -247,6 +311,15 @@ impl ReplicaManager {
 
     fn change_stray<T>(&self, id: &TopicIdPartition, change: impl FnOnce(&mut Stray) -> T) -> Option<T> {
         self.found.write().get_mut(id)?.stray.as_mut().map(change)
+    }
+
+    /// `None` if the partition is in use again.
+    fn checks(&self, id: &TopicIdPartition) -> Option<Checks> {
+        Some(self.found.read().get(id)?.stray?.checks)
+    }
+
+    fn change_checks(&self, id: &TopicIdPartition, change: impl FnOnce(&mut Checks)) {
+        self.change_stray(id, |stray| change(&mut stray.checks));
     }
 
     fn is_first_report(&self, id: &TopicIdPartition) -> bool {
@@ -266,19 +339,18 @@ impl ReplicaManager {
     /// Whether the bucket has all archived records of a stray. The next call goes on where this one has stopped.
     async fn is_in_bucket(&self, image: &MetadataImage, found: &Found) -> Result<bool, BucketError> {
         let id = found.row.id;
-        let (Some(archive), Some(stray)) = (image.archive(&id), found.stray) else { return Ok(true) };
+        let Some(checks) = self.checks(&id) else { return Ok(false) };
+        let Some(archive) = image.archive(&id) else { return Ok(true) };
         let Some(chain) = archive.tiered() else { return Ok(true) };
         let note = |verified_end, has_last_copy| {
-            if let Some(found) = self.found.write().get_mut(&id) {
-                found.stray = Some(Stray { verified_end, has_last_copy, ..stray });
-            }
+            self.change_checks(&id, |checks| *checks = Checks { verified_end, has_last_copy, ..*checks });
         };
 
-        let mut next = stray.verified_end.max(found.row.log_start_offset).max(archive.start_offset);
+        let mut next = checks.verified_end.max(found.row.log_start_offset).max(archive.start_offset);
         while next < found.row.log_end_offset.min(chain.end_offset()) {
             let (end_offset, is_intact) = self.archiving.bucket()?.verify_at(id, &chain.newest, next).await?;
             if !is_intact {
-                if !stray.has_last_copy {
+                if !checks.has_last_copy {
                     let topic = image.topic_name(&id.topic_id).map_or("", |name| &**name);
                     error!(
                         topic,
@@ -292,6 +364,7 @@ impl ReplicaManager {
             }
             next = end_offset;
             note(next, false);
+            self.change_checks(&id, Checks::note_advance);
         }
         Ok(true)
     }
@@ -438,15 +511,7 @@ impl ReplicaManager {
                 self.report_missed_rewind(image, id);
                 continue;
             }
-            match self.is_in_bucket(image, stray).await {
-                Ok(true) => {}
-                Ok(false) => continue,
-                Err(error) => {
-                    debug!(partition = %id, %error, "a former replica stays until the bucket answers");
-                    continue;
-                }
-            }
-            if !self.is_leader_intact(image, stray).await {
+            if !self.has_other_copy(image, stray).await {
                 continue;
             }
             if self.has_changed_since(image, id) {
@@ -486,8 +551,12 @@ impl ReplicaManager {
 #[cfg(test)]
 mod tests {
     use super::super::tests::{World, created};
+    use super::{Checks, LONGEST_PAUSE};
     use crate::cluster::metadata::format::FEATURE;
     use crate::cluster::metadata::record::Record;
+    use crate::store::{LocalId, PartitionRow};
+    use crate::types::TopicIdPartition;
+    use tokio::time::{Instant, advance};
     use uuid::Uuid;
 
     const DAY_MS: i64 = 24 * 3600 * 1000;
@@ -498,6 +567,42 @@ mod tests {
         let aside = world.replicas.set_strays_aside(&world.image, now_ms).await.unwrap();
         let removed = world.replicas.remove_strays(&world.image, now_ms + 7 * DAY_MS, 4 * DAY_MS).await.unwrap();
         (aside, removed)
+    }
+
+    fn row_with(log_start_offset: i64, log_end_offset: i64) -> PartitionRow {
+        let id = TopicIdPartition { topic_id: Uuid::nil(), partition: 0 };
+        PartitionRow { local_id: LocalId(1), id, log_start_offset, log_end_offset, size_bytes: 0 }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_handover_spares_the_leader_its_reads_only_for_a_while() {
+        let checks = Checks { handed_over_at: Some(Instant::now()), ..Checks::default() };
+        assert_eq!(checks.unread(1, &row_with(10, 100)), 99..100);
+        assert!(checks.unread(1, &row_with(100, 100)).is_empty());
+
+        advance(2 * LONGEST_PAUSE).await;
+        assert_eq!(checks.unread(1, &row_with(10, 100)), 10..100);
+    }
+
+    #[test]
+    fn a_leader_that_has_read_all_is_asked_again_and_another_one_begins_anew() {
+        let checks = Checks { scrubbed_end: 100, scrubbed_by: Some(1), ..Checks::default() };
+        assert_eq!([1, 2].map(|leader| checks.unread(leader, &row_with(10, 100))), [99..100, 10..100]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn checks_may_take_long_but_a_long_pause_outdates_them() {
+        let mut checks = Checks::default();
+        for _ in 0..10 {
+            checks.note_advance();
+            advance(LONGEST_PAUSE / 2).await;
+        }
+        assert!(!checks.is_outdated());
+
+        advance(LONGEST_PAUSE).await;
+        assert!(checks.is_outdated());
+        checks.note_advance();
+        assert!(checks.is_outdated(), "the first part is still old");
     }
 
     #[tokio::test]
