@@ -13,7 +13,8 @@ use crate::folder::{SPOOL, has_spool_mark, unmark_spool};
 use crate::format::loose_file::Contents;
 use crate::format::new_file::aligned;
 use crate::format::record_file::{
-    FILE_HEADER_BYTES, FileHeader, FileKind, GroupHeader, Seed, file_id_of, file_name, padded,
+    ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, GROUP_HEADER_BYTES, GroupHeader, Seed,
+    file_id_of, file_name, padded,
 };
 use crate::format::walk::{Cursor, ReadGroup, Walked};
 use crate::io::{BLOCK_BYTES, Disk, DiskFile, Folder, Through, WriteMode};
@@ -61,14 +62,17 @@ impl Slot {
     /// Adds the intact groups to `contents`, also those behind damage.
     fn search(&self, spool: &dyn DiskFile, found: &mut Found, contents: &mut Contents) -> io::Result<()> {
         let mut walked = Walked::new(self.file.clone(), self.seed).map_err(io::Error::other)?;
+        let mut next_position = self.position;
         for offset in (0..SLOT_BYTES - BLOCK_BYTES as u64).step_by(BLOCK_BYTES) {
             let at = self.start + offset;
             let position = self.position.saturating_add(offset);
-            if GroupHeader::decode(&spool.read_at(at, BLOCK_BYTES)?, self.seed, position).is_none() {
-                continue;
+            match GroupHeader::decode(&spool.read_at(at, BLOCK_BYTES)?, self.seed, position) {
+                Some((header, _)) => next_position = header.used_end(position).map_or(position, padded),
+                None if position == next_position && self.has_headless_group(spool, at, position)? => {}
+                None => continue,
             }
 
-            // The first group may have lost its header. But without any header, the writer was only killed early.
+            // The first group may have lost its header. But without any group, the writer was only killed early.
             found.entry(self.position).or_default();
             let end = found.entry(position).or_default();
             if let Some((_, mut group)) = whole_group(spool, at, &mut walked, position)? {
@@ -78,6 +82,35 @@ impl Slot {
             }
         }
         Ok(())
+    }
+
+    /// Whether the spool has a directory at `at`, and a run whose checksum holds for this `position` of the record file.
+    ///
+    /// Then a missing header is damage. A crash cannot tear it from the directory: they begin in the same sector. And
+    /// the checksums of old bytes hold only for another place.
+    fn has_headless_group(&self, spool: &dyn DiskFile, at: u64, position: u64) -> io::Result<bool> {
+        let bytes = spool.read_at(at, (SLOT_BYTES - at % SLOT_BYTES) as usize)?;
+        let mut directory_end = GROUP_HEADER_BYTES;
+        let mut runs_bytes = 0;
+        // With its distance from the first run. The shortest one keeps the search cheap.
+        let mut shortest: Option<(usize, EntryHeader)> = None;
+
+        // Only the header knew where the directory ends, so each entry may be the last.
+        while let Some(entry) = bytes.get(directory_end..).and_then(EntryHeader::decode) {
+            directory_end += ENTRY_HEADER_BYTES + entry.rows_bytes as usize;
+            if entry.run_bytes > 0 && shortest.is_none_or(|(_, other)| entry.run_bytes < other.run_bytes) {
+                shortest = Some((runs_bytes, entry));
+            }
+            runs_bytes += entry.run_bytes as usize;
+
+            let Some((distance, entry)) = shortest else { continue };
+            let start = directory_end + distance;
+            let Some(run) = bytes.get(start..start + entry.run_bytes as usize) else { break };
+            if self.seed.checksum(position.saturating_add(start as u64), run) == entry.run_crc {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether a group from the first to the last found one is neither intact in the spool, nor in the record file.

@@ -130,8 +130,11 @@ fn salvage_hears_of_damage_in_the_spool_unless_the_record_file_has_the_group() {
         (found.has_holes, healthy.runs.len() - found.runs.len())
     };
     let [.., middle, _, last] = healthy.runs[..] else { panic!("too few runs") };
-    let in_groups = [BLOCK, middle.position / BLOCK * BLOCK, middle.position, last.position];
-    for position in in_groups {
+    let last_group = last.position / BLOCK * BLOCK;
+    let mut in_groups = vec![BLOCK, middle.position / BLOCK * BLOCK, middle.position, last.position];
+    // The magic, the checksum, the directory's length and the position.
+    in_groups.extend([0, 4, 24, 56].map(|field| last_group + field));
+    for &position in &in_groups {
         assert_eq!(with_damage_at(position), (true, 1), "byte {position}");
     }
     assert_eq!(with_damage_at(0), (true, healthy.runs.len()), "the slot's header");
@@ -140,6 +143,23 @@ fn salvage_hears_of_damage_in_the_spool_unless_the_record_file_has_the_group() {
     replay::replay(&disk, folder.path(), &|_| None, |_| {}).expect("replayed");
     for position in in_groups {
         assert_eq!(with_damage_at(position), (false, 1), "byte {position}");
+    }
+}
+
+#[test]
+fn salvage_takes_old_bytes_behind_the_last_group_for_no_damage() {
+    let folder = tempfile::tempdir().expect("a folder");
+    killed(folder.path());
+    let records = folder.path().join("records");
+    let healthy = replay::spooled_runs(&records).expect("read");
+    let last_group = healthy.runs.last().expect("a run").position as usize / BLOCK_BYTES * BLOCK_BYTES;
+    let spool = fs::read(records.join(SPOOL)).expect("a spool");
+
+    // A group from an earlier use of the slot, and a block that a power failure has not written.
+    for old_bytes in [&spool[last_group..], &[0; BLOCK_BYTES]] {
+        fs::write(records.join(SPOOL), [&spool[..], old_bytes].concat()).expect("write");
+        let found = replay::spooled_runs(&records).expect("read");
+        assert_eq!((found.has_holes, found.runs.len()), (false, healthy.runs.len()));
     }
 }
 
