@@ -2,18 +2,21 @@
 //! node's URL may be the wrong one. Afterwards each leader compares its archives with the bucket (`../repair.rs`).
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::bases::Bases;
 use super::check::MAX_SHOWN;
-use super::fate::Rest;
+use super::fate::{Amount, Rest, Survey};
 use super::{Keeper, KeeperError};
-use crate::cluster::Decision;
+use crate::bucket::segment;
 use crate::cluster::metadata::archive::Archive;
 use crate::cluster::metadata::owner::{OwnerChange, Standing};
 use crate::cluster::metadata::record::Record;
+use crate::cluster::{Decision, MetadataImage};
 use crate::types::TopicIdPartition;
+use crate::types::id::uuid_text;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClaimReport {
@@ -28,6 +31,44 @@ pub struct ClaimReport {
     pub lost_archive_count: usize,
     /// The first of them, with their offsets.
     pub lost_archives: Vec<String>,
+    /// Partitions with objects whose records this cluster may never have had.
+    #[serde(default)]
+    pub at_risk_count: usize,
+    /// The first of them.
+    #[serde(default)]
+    pub at_risk: Vec<AtRisk>,
+}
+
+/// The objects of one partition that a claim gives up, at once or when the cluster uploads their offsets.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AtRisk {
+    /// `None` if the metadata does not know the topic.
+    pub topic: Option<String>,
+    pub topic_id: String,
+    pub partition: i32,
+    /// Whether the metadata has such a partition. It may have been added again since a restore.
+    pub exists: bool,
+    /// Where the objects are in the bucket.
+    pub folder: String,
+    pub objects: u64,
+    pub bytes: u64,
+}
+
+/// Known topics come first: people expect that a claim spares them.
+fn first_at_risk(image: &MetadataImage, amounts: &BTreeMap<TopicIdPartition, Amount>) -> Vec<AtRisk> {
+    let mut amounts = Vec::from_iter(amounts);
+    amounts.sort_by_key(|(id, _)| image.topic_name(&id.topic_id).is_none());
+
+    let described = amounts.into_iter().take(MAX_SHOWN).map(|(id, amount)| AtRisk {
+        topic: image.topic_name(&id.topic_id).map(ToString::to_string),
+        topic_id: uuid_text(id.topic_id),
+        partition: id.partition,
+        exists: image.partition(id).is_some(),
+        folder: segment::folder(*id),
+        objects: amount.objects,
+        bytes: amount.bytes,
+    });
+    described.collect()
 }
 
 fn next_generation(bases: &Bases) -> u64 {
@@ -57,13 +98,22 @@ impl Keeper {
             lost_archives = report.lost_archive_count,
             "claimed the bucket: all segments that this cluster does not need will be deleted"
         );
+        for AtRisk { topic, topic_id, partition, objects, .. } in &report.at_risk {
+            warn!(
+                topic = topic.as_deref(),
+                topic_id,
+                partition,
+                objects,
+                "the claim gives up objects whose records this cluster may lack. Until they are deleted, `ottla bucket salvage` can copy them"
+            );
+        }
         Ok(ClaimReport { claimed: true, generation, ..report })
     }
 
     pub(super) async fn preview_claim(&self) -> Result<ClaimReport, KeeperError> {
         let bases = self.current_bases().await?;
         let (before, generation) = (self.cluster.image(), next_generation(&bases));
-        let (rest, present) = self.survey(generation, true).await?;
+        let Survey { rest, present, at_risk } = self.survey(generation, true).await?;
         let image = self.cluster.image();
         // The list may lack what was committed after it began.
         let is_lost = |id: &TopicIdPartition, archive: &Archive| {
@@ -83,6 +133,8 @@ impl Keeper {
             rest,
             lost_archive_count: lost.len(),
             lost_archives: described.collect(),
+            at_risk_count: at_risk.len(),
+            at_risk: first_at_risk(&image, &at_risk),
         })
     }
 }

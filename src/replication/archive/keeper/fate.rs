@@ -9,7 +9,7 @@
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::Keeper;
 use super::bases::FIRST_GENERATION;
@@ -61,7 +61,7 @@ enum Fate {
 pub(super) struct Judged {
     pub unneeded: Vec<Garbage>,
     /// Objects with offsets that their chain has not reached.
-    pub ahead_objects: u64,
+    pub ahead: Vec<Object>,
     /// The partitions that need one of the objects, or might.
     pub needing: Vec<TopicIdPartition>,
     pub unreadable: Vec<(TopicIdPartition, BucketError)>,
@@ -89,6 +89,36 @@ pub struct Rest {
     /// They have offsets that this cluster has not uploaded yet. After a claim, its own records replace them.
     #[serde(default)]
     pub ahead_objects: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Survey {
+    pub rest: Rest,
+    /// The partitions that have a segment.
+    pub present: BTreeSet<TopicIdPartition>,
+    /// By partition, the objects whose records this cluster may never have had. A claim gives them up.
+    pub at_risk: BTreeMap<TopicIdPartition, Amount>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Amount {
+    pub objects: u64,
+    pub bytes: u64,
+}
+
+impl Survey {
+    fn add_at_risk(&mut self, image: &MetadataImage, judged: &Judged) {
+        // An older format takes each unknown topic for a deleted one.
+        let may_be_foreign =
+            |reason| reason == Unneeded::Foreign || (reason == Unneeded::TopicDeleted && !image.verifies_drops());
+        let foreign = judged.unneeded.iter().filter(|one| may_be_foreign(one.reason)).map(|one| &one.object);
+
+        for object in foreign.chain(&judged.ahead) {
+            let amount = self.at_risk.entry(object.name.id).or_default();
+            amount.objects += 1;
+            amount.bytes += object.size_bytes;
+        }
+    }
 }
 
 fn by_name(image: &MetadataImage, generation: u64, name: &SegmentName, was_committed: bool) -> Fate {
@@ -135,6 +165,8 @@ pub(super) async fn judge(
     for object in objects {
         match by_name(image, generation, &object.name, committed.contains(&object.name)) {
             Fate::Needed => judged.needing.push(object.name.id),
+            // A partition that was added again after a restore gives its first segment the same number and epoch.
+            Fate::Uncommitted if image.archive(&object.name.id).is_none() => judged.ahead.push(object),
             Fate::Uncommitted => {}
             Fate::Unneeded(reason) => judged.unneeded.push(Garbage { object, reason }),
             Fate::Open => open.push(object),
@@ -147,7 +179,7 @@ pub(super) async fn judge(
         {
             judged.unneeded.extend(part.unneeded);
             judged.needing.extend(part.needing);
-            judged.ahead_objects += part.ahead_objects;
+            judged.ahead.extend(part.ahead);
             judged.unreadable.extend(part.unreadable);
         }
     }
@@ -181,7 +213,7 @@ async fn by_footers(
             } else if let Some(reason) = judge_orphan(bucket, &segments, &archive, generation, object).await? {
                 judged.unneeded.push(Garbage { object, reason });
             } else if object.name.number >= archive.number || object.name.base_offset >= archive.end_offset() {
-                judged.ahead_objects += 1;
+                judged.ahead.push(object);
             }
         }
         Ok(judged)
@@ -295,26 +327,26 @@ async fn read_batches(bucket: &Bucket, id: TopicIdPartition, segment: &Segment) 
 }
 
 impl Keeper {
-    /// Counts what a sweep in this generation would delete. Also returns the partitions that have a segment.
-    pub(super) async fn survey(
-        &self,
-        generation: u64,
-        is_claimed: bool,
-    ) -> Result<(Rest, BTreeSet<TopicIdPartition>), BucketError> {
-        let (mut rest, mut needing, mut batch) = (Rest::default(), BTreeSet::new(), Vec::new());
+    /// Counts what a sweep in this generation would delete.
+    pub(super) async fn survey(&self, generation: u64, is_claimed: bool) -> Result<Survey, BucketError> {
+        let mut survey = Survey::default();
+        let mut batch = Vec::new();
         let mut objects = self.bucket.objects().scan(SEGMENTS);
         loop {
             let next = objects.try_next().await?;
             if let Some(listed) = &next {
                 match SegmentName::parse(&listed.key) {
                     Some(name) => batch.push(Object { name, size_bytes: listed.size_bytes }),
-                    None => rest.unknown_objects += 1,
+                    None => survey.rest.unknown_objects += 1,
                 }
             }
             if next.is_none() || batch.len() == BATCH_OBJECTS {
+                let image = self.cluster.image();
                 let mut judged =
-                    judge(&self.bucket, &self.cluster.image(), generation, std::mem::take(&mut batch), &HashSet::new())
-                        .await;
+                    judge(&self.bucket, &image, generation, std::mem::take(&mut batch), &HashSet::new()).await;
+                survey.add_at_risk(&image, &judged);
+
+                let rest = &mut survey.rest;
                 if !is_claimed {
                     rest.foreign_objects += judged.keep_foreign() as u64;
                 }
@@ -323,11 +355,11 @@ impl Keeper {
                 }
                 rest.unneeded_objects += judged.unneeded.len() as u64;
                 rest.unneeded_bytes += judged.unneeded.iter().map(|one| one.object.size_bytes).sum::<u64>();
-                rest.ahead_objects += judged.ahead_objects;
-                needing.extend(judged.needing);
+                rest.ahead_objects += judged.ahead.len() as u64;
+                survey.present.extend(judged.needing);
             }
             if next.is_none() {
-                return Ok((rest, needing));
+                return Ok(survey);
             }
         }
     }

@@ -455,6 +455,26 @@ async fn a_snapshot_that_passes_for_its_original_keeps_the_newer_records_until_a
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_claim_names_forgotten_partitions_also_if_they_were_added_again() {
+    let (bucket, node, _) = with_segments(2).await;
+    assert_eq!(node.keeper.preview_claim().await.unwrap().at_risk_count, 0);
+
+    let state = node.image().partition(&ID).unwrap().clone();
+    let first = Segment { leader_epoch: state.leader_epoch, ..Segment::default() };
+    let records = vec![Record::PartitionsAdded { topic_id: ID.topic_id, first: 1, partitions: vec![state] }];
+    node.keeper.cluster.propose(|_| Decision { records, reply: () }).await.unwrap();
+    for (topic_id, partition) in [(Uuid::from_u128(5), 0), (ID.topic_id, 1), (ID.topic_id, 2)] {
+        bucket.put(&first.key(TopicIdPartition { topic_id, partition }), vec![RECORDS.into()]).await.unwrap();
+    }
+
+    let report = node.keeper.preview_claim().await.unwrap();
+    let named = Vec::from_iter(report.at_risk.iter().map(|one| (one.topic.as_deref(), one.partition, one.exists)));
+    assert_eq!(named, [(Some("t"), 1, true), (Some("t"), 2, false), (None, 0, false)]);
+    assert!(report.at_risk.iter().all(|one| one.objects == 1 && one.bytes == RECORDS.len() as u64));
+    assert_eq!(node.keeper.claim().await.unwrap().at_risk_count, 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_orphan_stays_while_the_segment_with_its_offsets_has_a_damaged_block() {
     let (bucket, node, _) = with_segments(0).await;
     let orphan = node.upload().await.oldest;
