@@ -1,16 +1,18 @@
 //! `kafka-topics`: creates, lists, describes, changes and deletes topics.
 
+mod deletion;
 mod describe;
+
+pub(crate) use deletion::delete_named;
 
 use kafka_protocol::ResponseError::TopicAlreadyExists;
 use kafka_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-use kafka_protocol::messages::{BrokerId, CreatePartitionsRequest, DeleteTopicsRequest};
+use kafka_protocol::messages::{BrokerId, CreatePartitionsRequest};
 
-use crate::client::admin::{self, text, topic_name};
+use crate::client::admin::{self, Listing, text, topic_name};
 use crate::client::{Client, ServerError, To};
 use crate::common::connect::{self, BOOTSTRAP_SERVER, COMMAND_CONFIG, OUTPUT};
 use crate::common::java::TopicFilter;
@@ -198,16 +200,20 @@ fn check_excluded(parsed: &Parsed) -> Result<(), Fault> {
 }
 
 /// The topics that match --topic, sorted by name. All topics if it is not given.
-async fn matching(parsed: &Parsed, client: &Client) -> Result<Vec<String>, Fault> {
+async fn matching_topics(parsed: &Parsed, client: &Client) -> Result<Vec<Listing>, Fault> {
     let filter = parsed.value(TOPIC)?.map(TopicFilter::new).transpose();
     let listing = admin::list_topics(client).await?;
     let filter = filter?;
     let without_internal = parsed.has(EXCLUDE_INTERNAL);
-    let names = listing.into_iter().map(|topic| topic.name);
-    let allowed = |name: &String| {
+    let allowed = |Listing { name, .. }: &Listing| {
         filter.as_ref().is_none_or(|filter| filter.allows(name)) && !(without_internal && is_internal(name))
     };
-    Ok(names.filter(allowed).collect())
+    Ok(listing.into_iter().filter(allowed).collect())
+}
+
+/// The names of [`matching_topics`].
+async fn matching(parsed: &Parsed, client: &Client) -> Result<Vec<String>, Fault> {
+    Ok(matching_topics(parsed, client).await?.into_iter().map(|topic| topic.name).collect())
 }
 
 fn ensure_exists(parsed: &Parsed, found: &[String]) -> Result<(), Fault> {
@@ -357,26 +363,13 @@ async fn alter(parsed: &Parsed, client: &Client) -> Result<(), Fault> {
 }
 
 async fn delete(parsed: &Parsed, client: &Client) -> Result<(), Fault> {
-    let names = matching(parsed, client).await?;
+    let topics = matching_topics(parsed, client).await?;
+    let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     ensure_exists(parsed, &names)?;
     if names.is_empty() {
         return Ok(());
     }
-    delete_named(client, &names).await
-}
 
-pub(crate) async fn delete_named(client: &Client, names: &[String]) -> Result<(), Fault> {
-    // By name, in the form that the version needs.
-    let states = names.iter().map(|name| DeleteTopicState::default().with_name(Some(topic_name(name.as_str()))));
-    let connection = client.retry("DeleteTopics", async || client.connection(&To::Controller).await).await?;
-    let request = DeleteTopicsRequest::default().with_timeout_ms(timeout_ms(client));
-    let request = match connection.version_of::<DeleteTopicsRequest>(i16::MAX)? >= 6 {
-        true => request.with_topics(states.collect()),
-        false => request.with_topic_names(names.iter().map(|name| topic_name(name.as_str())).collect()),
-    };
-    let answer = client.send(&To::Controller, &request).await?;
-    for result in answer.responses {
-        ServerError::check(result.error_code, result.error_message.as_deref())?;
-    }
-    Ok(())
+    let ids = topics.into_iter().filter(|topic| !topic.id.is_nil()).map(|topic| (topic.name, topic.id));
+    deletion::delete(client, &names, &ids.collect()).await
 }

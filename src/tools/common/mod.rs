@@ -9,4 +9,5 @@ pub mod json;
 pub mod progress;
 pub mod terminal;
 pub mod times;
+pub mod topic_ids;
 pub mod wait;
