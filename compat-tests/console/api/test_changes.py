@@ -51,6 +51,62 @@ def test_emptying_keeps_what_came_after_its_preview(api: Api, name: str) -> None
     assert [api.consume(name, index) for index in range(2)] == [[(None, b"new", [])]] * 2
 
 
+@pytest.mark.parametrize(
+    ("method", "route", "body"),
+    [
+        ("DELETE", "topics/NAME", None),
+        ("POST", "topics/NAME/empty", {}),
+        ("POST", "topics/NAME/configs", {"configs": {"retention.ms": "1"}}),
+        ("POST", "topics/NAME/partitions", {"count": 2}),
+        ("POST", "topics/NAME/moves", {"moves": [{"partition": 0, "replicas": [1]}]}),
+        ("POST", "groups/NAME/offsets", {"to": "latest"}),
+        ("DELETE", "groups/NAME/offsets/NAME", None),
+    ],
+)
+def test_a_preview_does_not_apply_to_a_new_topic_of_the_same_name(api: Api, name: str, method: str, route: str, body: Any) -> None:
+    at = route.replace("NAME", name)
+    has_group = route.startswith("groups")
+
+    def create() -> None:
+        api.create(name)
+        api.produce(name, [{"value": "v"}])
+        if has_group:
+            api.commit(name, name, 0)
+
+    def preview() -> Any:
+        return api.ok(method, at, body, dry_run="true")
+
+    def apply(shown: Any) -> tuple[int, Any]:
+        """As the page does it."""
+        ids = shown.get("topic_ids")
+        if route == "groups/NAME/offsets":
+            return api.ask(method, at, {"to": "positions", "positions": shown["positions"]} | ({"topic_ids": ids} if ids else {}))
+        exactly = {"positions": shown["positions"]} if "positions" in shown else body
+        return api.ask(method, at, exactly, **({"topic_id": ids[name]} if ids else {}))
+
+    create()
+    stale = preview()
+    api.ok("DELETE", f"topics/{name}")
+    if has_group:
+        wait("the old offsets are gone", lambda: api.committed(name, name, 1)[0] < 0)
+    create()
+
+    status, answer = apply(stale)
+    assert status == 409 and "deleted and created again" in answer["message"], answer
+    assert api.consume(name) == [(None, b"v", [])]
+    assert not has_group or api.committed(name, name, 1) == [0]
+    assert apply(preview())[0] == 200
+
+
+def test_a_topic_id_is_never_ignored(api: Api, name: str) -> None:
+    api.create(name)
+    topic_id = api.ok("DELETE", f"topics/{name}", dry_run="true")["topic_ids"][name]
+
+    assert [api.ask("DELETE", f"topics/{name}", topic_id=wrong)[0] for wrong in ("", "orders")] == [400, 400]
+    assert api.ask("POST", f"topics/{name}/records", {"records": [{"value": "v"}]}, topic_id=topic_id)[0] == 400
+    assert api.get(f"topics/{name}")["records"] == 0
+
+
 def test_emptying_refuses_an_offset_that_is_negative_or_beyond_the_end(api: Api, name: str) -> None:
     api.create(name, 2)
     at = f"topics/{name}/empty"

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use super::command::{Command, Piece};
+use super::topic_id::{TopicId, check_previewed};
 use super::{Change, Plan};
 use crate::client::admin::text;
 use crate::configs::{self, Configured};
@@ -46,15 +47,30 @@ impl Task for AlterConfigs {
     }
 }
 
-pub async fn alter(visit: &Visit, of: Configured, wanted: ConfigChange) -> Result<Plan, Fault> {
+pub async fn alter(
+    visit: &Visit,
+    of: Configured,
+    wanted: ConfigChange,
+    previewed: Option<TopicId>,
+) -> Result<Plan, Fault> {
     if wanted.configs.is_empty() {
         return Err(FaultKind::Invalid.because("name at least one key"));
     }
     let ((_, kind, name), node) = (of.parts(), of.node(visit)?);
     let task = AlterConfigs { of: of.clone(), configs: wanted.configs, validate_only: true };
     visit.ask(node, task.clone()).await?;
+
+    // The trial above has checked the user's right.
+    let mut change = Change::default();
+    if let Configured::Topic(name) = &of {
+        let topic = visit.broker().cluster.image().topic(name).cloned();
+        let topic = topic.ok_or_else(|| FaultKind::NotFound.because(format!("there is no topic {name}")))?;
+        check_previewed(&topic, previewed)?;
+        change.bind_to(&topic);
+    }
+
     let known = configs::describe(visit, of).await?.configs;
-    let (mut change, mut added, mut deleted) = (Change::default(), Vec::new(), Vec::new());
+    let (mut added, mut deleted) = (Vec::new(), Vec::new());
     let mut pieces = Vec::new();
     for (key, value) in &task.configs {
         let known = known.iter().find(|config| config.name == *key);

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::command::Command;
+use super::topic_id::{TopicId, check_previewed};
 use super::{Change, Plan};
 use crate::api::request::access::Resource;
 use crate::client::admin::{text, topic_name};
@@ -50,6 +51,9 @@ pub struct Reset {
     topic: Option<Arc<str>>,
     partitions: Option<BTreeSet<i32>>,
     positions: Option<Vec<Position>>,
+    /// Those of a preview. They are too many for the query.
+    #[serde(default)]
+    topic_ids: BTreeMap<String, TopicId>,
 }
 
 impl Reset {
@@ -192,6 +196,9 @@ pub async fn reset(visit: &Visit, name: String, reset: Reset) -> Result<Plan, Fa
 
     for (topic, values) in reset.scope(visit, &group)? {
         let found = visit.topic(Operation::Read, &topic)?;
+        check_previewed(&found, reset.topic_ids.get(&*topic).copied())?;
+        change.bind_to(&found);
+
         for Step { partition, committed, from, to, passed } in
             steps(visit, &reset, &group, &found, values, &mut warnings).await?
         {
@@ -297,9 +304,16 @@ impl Task for DeleteGroup {
     }
 }
 
-pub async fn delete_offsets(visit: &Visit, name: String, topic: String) -> Result<Plan, Fault> {
+pub async fn delete_offsets(
+    visit: &Visit,
+    name: String,
+    topic: String,
+    previewed: Option<TopicId>,
+) -> Result<Plan, Fault> {
     visit.require(Operation::Delete, Resource::Group(&name))?;
-    visit.topic(Operation::Read, &topic)?;
+    let found = visit.topic(Operation::Read, &topic)?;
+    check_previewed(&found, previewed)?;
+
     let group = groups::describe(visit, name.clone()).await?.group;
     let offsets = committed_in(&group, &topic);
     if offsets.is_empty() {
@@ -307,6 +321,7 @@ pub async fn delete_offsets(visit: &Visit, name: String, topic: String) -> Resul
     }
 
     let mut change = Change::dangerous(format!("Delete the offsets of group {name} for topic {topic}"));
+    change.bind_to(&found);
     for (partition, offset) in &offsets {
         change.effect(format!("{topic}-{partition}"), Some(offset.to_string()), None, "");
     }

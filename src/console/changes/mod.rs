@@ -10,14 +10,19 @@ pub(super) mod ledger;
 pub mod nodes;
 pub mod produce;
 pub mod send_back;
+mod topic_id;
 pub mod topics;
+
+pub use topic_id::TopicId;
 
 use futures_util::future::BoxFuture;
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 use super::search::Position;
 use super::{Fault, FaultKind, Visit};
 use crate::api::request::audit;
+use crate::cluster::Topic;
 
 #[derive(Serialize)]
 struct Effect {
@@ -41,6 +46,9 @@ pub struct Change {
     blocked: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     positions: Option<Vec<Position>>,
+    /// By name. A request that sends them back cannot change a newer topic of the same name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    topic_ids: BTreeMap<String, TopicId>,
     /// The first new records, decoded again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     read_back: Vec<produce::ReadBack>,
@@ -61,6 +69,12 @@ pub struct Plan {
     work: BoxFuture<'static, Result<Outcome, Fault>>,
 }
 
+impl Plan {
+    pub fn is_bound_to_topics(&self) -> bool {
+        !self.change.topic_ids.is_empty()
+    }
+}
+
 impl Change {
     fn new(summary: String) -> Self {
         Self { summary, ..Self::default() }
@@ -68,6 +82,10 @@ impl Change {
 
     fn dangerous(summary: String) -> Self {
         Self { dangerous: true, ..Self::new(summary) }
+    }
+
+    fn bind_to(&mut self, topic: &Topic) {
+        self.topic_ids.insert(topic.name.to_string(), TopicId::of(topic));
     }
 
     fn effect(&mut self, what: impl ToString, before: Option<String>, after: Option<String>, note: impl ToString) {
@@ -111,6 +129,9 @@ pub async fn make(visit: &Visit, plan: BoxFuture<'_, Result<Plan, Fault>>, is_dr
     if let Some(why) = change.blocked {
         return Err(FaultKind::Conflict.because(why));
     }
+    // Planning can take seconds, and most of Kafka's requests have only the topic's name.
+    change.topic_ids.iter().try_for_each(|(name, id)| id.check_has_name(visit, name))?;
+
     let context = visit.context.clone();
     let _user = WaitingUser(visit);
     // In a task of its own: a user who leaves must not leave half a change, or one that the log lacks.

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::command::Command;
+use super::topic_id::{TopicId, check_previewed};
 use super::{Change, Plan};
 use crate::api::request::access::Resource;
 use crate::client::admin::{text, topic_name};
@@ -89,13 +90,16 @@ fn about_readers(topic: &str, groups: &[GroupRow]) -> Vec<String> {
     groups.iter().filter_map(warning).collect()
 }
 
-pub async fn delete(visit: &Visit, name: String) -> Result<Plan, Fault> {
+pub async fn delete(visit: &Visit, name: String, previewed: Option<TopicId>) -> Result<Plan, Fault> {
     if !visit.access().shows(Operation::Delete, Resource::Cluster) {
         visit.require(Operation::Delete, Resource::Topic(&name))?;
     }
-    let topic_id = visit.topic(Operation::Describe, &name)?.id;
+    let topic = visit.topic(Operation::Describe, &name)?;
+    check_previewed(&topic, previewed)?;
+
     let page = topics::describe(visit, name.clone()).await?;
     let (row, mut change) = (page.row, Change::dangerous(format!("Delete topic {name}")));
+    change.bind_to(&topic);
     let note = if row.unknown > 0 { "and those of the partitions that do not answer" } else { "" };
     change.effect("partitions", Some(row.partition_count.to_string()), None, "");
     let records = count::of_topic(visit, name.clone()).await?.records;
@@ -107,7 +111,7 @@ pub async fn delete(visit: &Visit, name: String) -> Result<Plan, Fault> {
     change.command = Command::tool(visit, "topics").flag("delete").option("topic", pattern(&name)).text();
 
     // By id, because a request that waits for the quorum may arrive when another topic has the name.
-    let topic = DeleteTopicState::default().with_name(None).with_topic_id(topic_id);
+    let topic = DeleteTopicState::default().with_name(None).with_topic_id(topic.id);
     let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
     Ok(change.by(visit, |visit| async move {
         let result = only(visit.client.call(6, &request).await?.responses)?;
@@ -121,16 +125,26 @@ pub struct PartitionCount {
     count: i32,
 }
 
-pub async fn add_partitions(visit: &Visit, name: String, wanted: PartitionCount) -> Result<Plan, Fault> {
+pub async fn add_partitions(
+    visit: &Visit,
+    name: String,
+    wanted: PartitionCount,
+    previewed: Option<TopicId>,
+) -> Result<Plan, Fault> {
     async fn send(visit: Visit, request: CreatePartitionsRequest) -> Result<(), Fault> {
         let result = only(visit.client.call(3, &request).await?.results)?;
         check(result.error_code, result.error_message.as_deref())
     }
-    let (before, count) = (visit.topic(Operation::Alter, &name)?.partition_count(), wanted.count);
+    let found = visit.topic(Operation::Alter, &name)?;
+    check_previewed(&found, previewed)?;
+
+    let before = found.partition_count();
+    let count = wanted.count;
     let topic = CreatePartitionsTopic::default().with_name(topic_name(&name)).with_count(count).with_assignments(None);
     let request = CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(TIMEOUT_MS);
     send(visit.clone(), request.clone().with_validate_only(true)).await?;
     let mut change = Change::new(format!("Enlarge topic {name} to {count} partitions"));
+    change.bind_to(&found);
     change.effect("partitions", Some(before.to_string()), Some(count.to_string()), "");
     change.warnings.push("Most keys get another partition. Partitions cannot be removed again.".to_owned());
     change.blocked = topics::is_internal(&name).then(|| "the broker would not find its own state again".to_owned());
@@ -199,8 +213,10 @@ impl Emptying {
     }
 }
 
-pub async fn empty(visit: &Visit, name: String, wanted: Emptying) -> Result<Plan, Fault> {
+pub async fn empty(visit: &Visit, name: String, wanted: Emptying, previewed: Option<TopicId>) -> Result<Plan, Fault> {
     let topic = visit.topic(Operation::Delete, &name)?;
+    check_previewed(&topic, previewed)?;
+
     let (logs, (groups, _)) = tokio::join!(Logs::of(visit, &topic, None), groups::all(visit));
     let (spans, warning) = wanted.spans(&topic, &logs)?;
     let mut positions = Vec::new();
@@ -212,6 +228,7 @@ pub async fn empty(visit: &Visit, name: String, wanted: Emptying) -> Result<Plan
 
     let tallies = count::tallies(visit, &topic, &spans, None).await;
     let mut change = Change::dangerous(String::new());
+    change.bind_to(&topic);
     let mut total = Amount::default();
     for (partition, span) in spans {
         let amount = Amount::of(&span, tallies.get(&partition));
@@ -231,10 +248,11 @@ pub async fn empty(visit: &Visit, name: String, wanted: Emptying) -> Result<Plan
     let file = json!({ "version": 1, "partitions": positions }).to_string();
     change.positions = Some(positions);
     change.command = Command::tool(visit, "delete-records").file("offset-json-file", [file]).text();
+    let topic_id = Some(TopicId::of(&topic));
     Ok(change.by(visit, |visit| async move {
         let mut asked = Vec::new();
         for (leader, offsets) in by_leader {
-            asked.push(visit.ask(leader, DeleteRecords { topic: name.clone(), offsets }));
+            asked.push(visit.ask(leader, DeleteRecords { topic: name.clone(), topic_id, offsets }));
         }
         join_all(asked).await.into_iter().collect::<Result<(), Fault>>()
     }))
@@ -243,6 +261,9 @@ pub async fn empty(visit: &Visit, name: String, wanted: Emptying) -> Result<Plan
 #[derive(Serialize, Deserialize)]
 pub struct DeleteRecords {
     topic: String,
+    /// Older nodes neither send nor check it.
+    #[serde(default)]
+    topic_id: Option<TopicId>,
     offsets: Vec<(i32, i64)>,
 }
 
@@ -251,6 +272,12 @@ impl Task for DeleteRecords {
     type Answer = ();
 
     async fn run(self, visit: Visit) -> Result<(), Fault> {
+        // The task may arrive late, or come from a node whose metadata is behind.
+        if let Some(id) = self.topic_id {
+            visit.require(Operation::Delete, Resource::Topic(&self.topic))?;
+            id.check_has_name(&visit, &self.topic)?;
+        }
+
         let mut topic = DeleteRecordsTopic::default().with_name(topic_name(self.topic));
         for (partition, offset) in self.offsets {
             topic
@@ -280,12 +307,20 @@ fn listed(brokers: &[BrokerId]) -> String {
     brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-pub async fn move_partitions(visit: &Visit, name: String, wanted: Moves) -> Result<Plan, Fault> {
+pub async fn move_partitions(
+    visit: &Visit,
+    name: String,
+    wanted: Moves,
+    previewed: Option<TopicId>,
+) -> Result<Plan, Fault> {
     visit.require(Operation::Alter, Resource::Cluster)?;
     let topic = visit.topic(Operation::Describe, &name)?;
+    check_previewed(&topic, previewed)?;
+
     let (logs, image) = (Logs::of(visit, &topic, None).await, visit.broker().cluster.image());
     let moves: BTreeMap<_, _> = wanted.moves.into_iter().map(|one| (one.partition, one.replicas)).collect();
     let mut change = Change::new(format!("Move {} of topic {name}", counted(moves.len(), "partition")));
+    change.bind_to(&topic);
     let mut moved = ReassignableTopic::default().with_name(topic_name(&name));
     let (mut files, mut warnings) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
     for (partition, replicas) in moves {

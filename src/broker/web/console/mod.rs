@@ -49,12 +49,12 @@ static API: &[(Method, &str, Handler)] = api! { it:
     GET "/api/topics" view topics::list(it.query()?);
     POST "/api/topics" change changes::topics::create(it.body()?);
     GET "/api/topics/{topic}" view topics::describe(it.topic()?);
-    DELETE "/api/topics/{topic}" change changes::topics::delete(it.topic()?);
+    DELETE "/api/topics/{topic}" change changes::topics::delete(it.topic()?, it.topic_id()?);
     GET "/api/topics/{topic}/configs" view configs::describe(Topic(it.topic()?));
-    POST "/api/topics/{topic}/configs" change changes::configs::alter(Topic(it.topic()?), it.body()?);
-    POST "/api/topics/{topic}/partitions" change changes::topics::add_partitions(it.topic()?, it.body()?);
-    POST "/api/topics/{topic}/empty" change changes::topics::empty(it.topic()?, it.body()?);
-    POST "/api/topics/{topic}/moves" change changes::topics::move_partitions(it.topic()?, it.body()?);
+    POST "/api/topics/{topic}/configs" change changes::configs::alter(Topic(it.topic()?), it.body()?, it.topic_id()?);
+    POST "/api/topics/{topic}/partitions" change changes::topics::add_partitions(it.topic()?, it.body()?, it.topic_id()?);
+    POST "/api/topics/{topic}/empty" change changes::topics::empty(it.topic()?, it.body()?, it.topic_id()?);
+    POST "/api/topics/{topic}/moves" change changes::topics::move_partitions(it.topic()?, it.body()?, it.topic_id()?);
 
     GET "/api/topics/{topic}/records" view search::search(it.topic()?, it.query()?);
     POST "/api/topics/{topic}/search" view search::search(it.topic()?, it.body()?);
@@ -70,9 +70,10 @@ static API: &[(Method, &str, Handler)] = api! { it:
     GET "/api/groups/{group}" view groups::describe(it.name("group")?);
     DELETE "/api/groups/{group}" change changes::groups::delete(it.name("group")?);
     POST "/api/groups/{group}/offsets" change changes::groups::reset(it.name("group")?, it.body()?);
-    DELETE "/api/groups/{group}/offsets/{topic}" change changes::groups::delete_offsets(it.name("group")?, it.topic()?);
+    DELETE "/api/groups/{group}/offsets/{topic}" change
+        changes::groups::delete_offsets(it.name("group")?, it.topic()?, it.topic_id()?);
     GET "/api/groups/{group}/configs" view configs::describe(Group(it.name("group")?));
-    POST "/api/groups/{group}/configs" change changes::configs::alter(Group(it.name("group")?), it.body()?);
+    POST "/api/groups/{group}/configs" change changes::configs::alter(Group(it.name("group")?), it.body()?, None);
 
     GET "/api/connectors" view connect::list();
     POST "/api/connectors" change changes::connectors::create(it.body()?);
@@ -86,7 +87,7 @@ static API: &[(Method, &str, Handler)] = api! { it:
     GET "/api/transactions" view transactions::list();
     GET "/api/brokers" view brokers::list();
     GET "/api/brokers/{node}/configs" view configs::describe(Broker(it.path("node")?));
-    POST "/api/brokers/{node}/configs" change changes::configs::alter(Broker(it.path("node")?), it.body()?);
+    POST "/api/brokers/{node}/configs" change changes::configs::alter(Broker(it.path("node")?), it.body()?, None);
     GET "/api/nodes" view balance::state();
     POST "/api/nodes" change changes::nodes::act(it.body()?);
     GET "/api/quotas" view configs::quotas();

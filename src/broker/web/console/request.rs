@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::Handler;
 use crate::api::local_client::LocalClient;
-use crate::console::changes::{self, Plan};
+use crate::console::changes::{self, Plan, TopicId};
 use crate::console::search::download::File;
 use crate::console::search::{Part, Position};
 use crate::console::{Console, Fault, FaultKind, Visit};
@@ -42,6 +42,7 @@ struct Options {
     #[serde(default)]
     dry_run: bool,
     name: Option<String>,
+    topic_id: Option<TopicId>,
 }
 
 pub async fn answer(console: Arc<Console>, handler: Handler, mut request: Request) -> Response {
@@ -86,6 +87,11 @@ impl Asked {
         Ok(self.query::<Options>()?.dry_run)
     }
 
+    /// The id that the topic in the path had in the preview.
+    pub fn topic_id(&self) -> Result<Option<TopicId>, Fault> {
+        Ok(self.query::<Options>()?.topic_id)
+    }
+
     pub fn position(&self) -> Result<Position, Fault> {
         Ok(Position { topic: self.topic()?.into(), partition: self.path("partition")?, offset: self.path("offset")? })
     }
@@ -119,6 +125,17 @@ impl Asked {
     }
 
     pub async fn change(&self, plan: BoxFuture<'_, Result<Plan, Fault>>) -> Result<Response, Fault> {
+        let names_topic_id = self.topic_id()?.is_some();
+        let has_topic = self.path.contains_key("topic");
+        let plan = Box::pin(async move {
+            let plan = plan.await?;
+            let checks_topic_id = has_topic && plan.is_bound_to_topics();
+            // Nobody must rely on a check that is not made.
+            match names_topic_id && !checks_topic_id {
+                true => Err(FaultKind::Invalid.because("this change takes no topic_id")),
+                false => Ok(plan),
+            }
+        });
         let change = changes::make(&self.visit, plan, self.is_dry_run()?).await?;
         Ok(may_block(|| response::json(StatusCode::OK, &change)))
     }

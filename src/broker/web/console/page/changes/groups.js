@@ -15,7 +15,7 @@ const HOUR_MS = 3_600_000;
  */
 const planReset = (group, reset) =>
   planned("POST groups/{group}/offsets", { group }, reset, {
-    exactly: ({ positions }) => ({ to: "positions", positions }),
+    exactly: ({ positions, topic_ids }) => ({ to: "positions", positions, topic_ids }),
   });
 
 /** @param {Api.Group} group */

@@ -78,8 +78,10 @@ export async function planned(call, values, body, { next, exactly } = {}) {
   /** @type {Api.Change} */
   const dryRun = await request(method, urlOf(route, { ...values, dry_run: true }), body);
   const apply = async () => {
+    // With the id, the broker refuses a topic that was deleted and created again since the preview.
+    const id = values.topic ? dryRun.topic_ids?.[`${values.topic}`] : undefined;
     /** @type {Api.Change} */
-    const done = await request(method, urlOf(route, values), exactly?.(dryRun) ?? body);
+    const done = await request(method, urlOf(route, { ...values, topic_id: id }), exactly?.(dryRun) ?? body);
     if (next) go(next);
     return `Done: ${done.summary}`;
   };
