@@ -157,6 +157,24 @@ test("by keys: dead letters go back in their order", async () => {
   );
 });
 
+test("a letter for a topic that was not confirmed is skipped, and the dialog says so", async () => {
+  await admin.createTopics({ topics: ["bills", "wages", "bills-dlt"].map((topic) => ({ topic })) });
+  const messages = ["wages", "bills"].map((value) => ({ value, headers: { "kafka_dlt-original-topic": value } }));
+  await producer.send({ topic: "bills-dlt", messages });
+
+  await visitor.open("topics/bills-dlt");
+  await visitor.click("Send all back");
+  await visitor.fill({ "Only to these topics": "bills" });
+  await visitor.sees("It skips 1 dead letter for wages", "dialog");
+  await page.locator("dialog .buttons button.danger").click();
+  await visitor.sees(/It skipped 1 dead letter .*wages/, "dialog");
+  assert.equal((await admin.fetchTopicOffsets("wages"))[0].high, "0");
+
+  await visitor.fill({ "Only to these topics": "wages" });
+  await visitor.submit(/"wages"/);
+  assert.equal(`${(await broker.read("wages", 1))[0].value}`, "wages");
+});
+
 test("letters that may have arrived wait for a choice", async () => {
   await admin.createTopics({ topics: [{ topic: "tasks" }, { topic: "tasks-dlt" }] });
   const headers = { "kafka_dlt-original-topic": "tasks" };

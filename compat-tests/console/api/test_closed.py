@@ -150,7 +150,7 @@ def test_no_dead_letter_goes_back_by_a_search_that_the_user_cannot_decode(admin:
     schema_id = admin.register("private", '{"type": "record", "name": "Private", "fields": [{"name": "n", "type": "int"}]}')
     admin.produce("dead", [{"value": schema_id.to_bytes(5, "big") + b"\2", "headers": {"__connect.errors.topic": "mine"}}])
     admin.ok("POST", "acls", {"acls": [acl("ann", "read", "topic", "dead"), acl("ann", "read", "group", "ottla-send-back-dead")]})
-    wait("it is refused", lambda: "that you may read" in str(ann.ask("POST", "topics/dead/send-back", {"q": ".n=1"})))
+    wait("it is refused", lambda: "that you may read" in str(ann.ask("POST", "topics/dead/send-back", {"q": ".n=1", "targets": ["mine"]})))
 
 
 def test_the_commands_for_nodes_name_only_topics_that_the_user_may_describe(admin: Api) -> None:

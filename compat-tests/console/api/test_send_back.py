@@ -22,6 +22,7 @@ def letters(topic: str, numbers: Iterable[int], partitions: int = 1) -> list[dic
 def drain(api: Api, topic: str, **search: Any) -> int:
     """Returns how many it has sent. It asks again after a 503, as a person would."""
     sent = 0
+    search.setdefault("targets", ["jobs" if topic == "dead" else topic.removesuffix(".dead")])
 
     def has_ended() -> bool:
         nonlocal sent
@@ -47,7 +48,7 @@ def test_searches_that_overlap_send_each_letter_once(api: Api, name: str) -> Non
     api.produce(dead, [*letters(name, range(5000)), {"value": "no letter"}])
     preview = api.ok("POST", f"topics/{dead}/send-back", {}, dry_run="true")
     api.produce(dead, letters(name, [5000]))
-    assert api.ask("POST", f"topics/{dead}/send-back", {"query": "odd"})[0] == 400
+    assert api.ask("POST", f"topics/{dead}/send-back", {"query": "odd", "targets": [name]})[0] == 400
 
     assert [drain(api, dead, q=line) for line in ("offset:1", "value=odd", "value=odd")] == [1, 2499, 0]
     assert [drain(api, dead, cursor=preview["progress"]["cursor"]), drain(api, dead), drain(api, dead)] == [2500, 1, 0]
@@ -59,12 +60,45 @@ def test_searches_that_overlap_send_each_letter_once(api: Api, name: str) -> Non
     assert drain(api, dead) == 1
 
 
+def test_letters_go_only_to_confirmed_topics_and_the_others_can_follow(api: Api, name: str) -> None:
+    for topic in (name, other := f"{name}.other", dead := f"{name}.dead"):
+        api.create(topic)
+    api.produce(dead, [*letters(name, [0]), *letters(other, [1]), *letters(name, [2])])
+    path = f"topics/{dead}/send-back"
+    wait("a request that confirms no topic is answered", lambda: api.ask("POST", path, {})[0] != 503)
+    assert keys(api, other) == []
+
+    preview = api.ok("POST", path, {"targets": [name]}, dry_run="true")
+    assert [effect["what"] for effect in preview["effects"]] == [name]
+    assert f"skips 1 dead letter for {other}" in str(preview["warnings"])
+    assert [drain(api, dead), drain(api, dead), keys(api, name), keys(api, other)] == [2, 0, [0, 2], []]
+    progress = api.ok("POST", path, {"targets": [name]})["progress"]
+    assert (progress["skipped"], progress["skipped_topics"]) == (1, [other])
+
+    preview = api.ok("POST", path, {}, dry_run="true")
+    assert preview["progress"]["targets"] == [other] and other in preview["command"]
+    assert [drain(api, dead, targets=[other]), drain(api, dead, targets=[name, other])] == [1, 0]
+    assert [keys(api, name), keys(api, other), api.committed(f"ottla-send-back-{dead}", dead, 1)] == [[0, 2], [1], [3]]
+
+
+def test_letters_for_missing_and_internal_topics_are_skipped(api: Api, name: str) -> None:
+    api.create(name)
+    api.create(dead := f"{name}.dead")
+    forged = ["__consumer_offsets", f"{name}.missing"]
+    api.produce(dead, [one for topic in (*forged, name) for one in letters(topic, [0])])
+    assert drain(api, dead, targets=[*forged, name]) == 1
+
+    preview = api.ok("POST", f"topics/{dead}/send-back", {}, dry_run="true")
+    assert (preview["progress"]["skipped_topics"], preview["effects"]) == (forged, [])
+    assert "skipped" in preview["blocked"]
+
+
 def test_a_refused_letter_stops_it_until_that_is_repaired(api: Api, name: str) -> None:
     api.create(name, 3, configs={"max.message.bytes": "500"})
     api.create(dead := f"{name}.dead")
     api.produce(dead, (one | {"value": "x" * 600} if one["key"] == "4" else one for one in letters(name, range(6), 3)))
     for _ in range(2):
-        wait("it stops", lambda: "from offset 1" in api.ask("POST", f"topics/{dead}/send-back", {})[1]["message"])
+        wait("it stops", lambda: "from offset 1" in api.ask("POST", f"topics/{dead}/send-back", {"targets": [name]})[1]["message"])
     assert drain(api, dead, q="-key=4") == 3
 
     api.ok("POST", f"topics/{name}/configs", {"configs": {"max.message.bytes": None}})
@@ -118,6 +152,16 @@ def interrupt_a_round(api: Api, name: str) -> str:
     return dead
 
 
+def test_an_interrupted_round_needs_its_topic_confirmed_too(api: Api, name: str) -> None:
+    dead = interrupt_a_round(api, name)
+    status, answer = api.ask("POST", f"topics/{dead}/send-back", {"targets": []})
+    assert status == 409 and "not among your targets" in answer["message"]
+    assert keys(api, name, 1) == []
+
+    assert api.ok("POST", f"topics/{dead}/send-back", {"q": "key=none"}, dry_run="true")["progress"]["targets"] == [name]
+    assert (drain(api, dead), keys(api, name, 1)) == (1, [1])
+
+
 def test_a_round_that_was_half_written_is_completed_after_its_producer_has_expired(tmp_path: pathlib.Path) -> None:
     with broker(tmp_path, {"producer.id.expiration.ms": 1, "producer.id.expiration.check.interval.ms": 50}) as api:
         dead = interrupt_a_round(api, "jobs")
@@ -132,7 +176,7 @@ def test_an_old_round_that_its_topic_cannot_show_waits_for_a_choice(api: Api, ch
     dead = interrupt_a_round(api, name := f"unconfirmed-{choice}")
     api.ok("POST", f"topics/{name}/configs", {"configs": {"cleanup.policy": "compact"}})
     for _ in range(2):
-        wait("it refuses", lambda: "may arrive twice" in str(api.ask("POST", f"topics/{dead}/send-back", {})))
+        wait("it refuses", lambda: "may arrive twice" in str(api.ask("POST", f"topics/{dead}/send-back", {"targets": [name]})))
 
     assert [drain(api, dead, unconfirmed=choice), drain(api, dead)] == [len(arrived), 0]
     assert [keys(api, name, index) for index in (0, 1)] == [[0, 2], arrived]
@@ -162,7 +206,7 @@ def test_a_schema_that_comes_or_goes_between_searches(api: Api, name: str) -> No
 
     for query in ("", "?permanent=true"):
         api.send("DELETE", f"/subjects/{name}-Early{query}")
-    status, answer = api.ask("POST", f"topics/{dead}/send-back", {})
+    status, answer = api.ask("POST", f"topics/{dead}/send-back", {"targets": [name]})
     assert status == 409 and f"no schema {early}" in answer["message"]
 
     import_as("Early", early)
@@ -174,7 +218,7 @@ def test_a_schema_that_comes_or_goes_between_searches(api: Api, name: str) -> No
     for query in ("", "?permanent=true"):
         api.send("DELETE", f"/subjects/{name}-Early{query}")
     import_as("Other", early)
-    wait("it refuses", lambda: "to another schema" in str(api.ask("POST", f"topics/{dead}/send-back", {})))
+    wait("it refuses", lambda: "to another schema" in str(api.ask("POST", f"topics/{dead}/send-back", {"targets": [name]})))
 
 
 @pytest.mark.parametrize("by_alias", [False, True])
@@ -217,7 +261,7 @@ def test_other_proto_files_do_not_change_what_was_sent(tmp_path: pathlib.Path) -
         assert drain(api, "dead", q=".a=7") == 1
 
     with with_fields("int32 b = 1; int32 a = 2;") as api:
-        wait("it refuses", lambda: "files have changed" in str(api.ask("POST", "topics/dead/send-back", {})))
+        wait("it refuses", lambda: "files have changed" in str(api.ask("POST", "topics/dead/send-back", {"targets": ["jobs"]})))
         api.produce("dead", letters("jobs", [2]))
         assert drain(api, "dead", q="offset:2..") == 1
 
@@ -268,6 +312,6 @@ def test_a_search_sends_back_while_the_registry_has_no_leader() -> None:
         assert len(api.search("dead", ".a=1")) == 1
 
         assert holder.stop() == 0
-        assert api.ok("POST", "topics/dead/send-back", {"q": ".a=1"})["progress"]["sent"] == 1
+        assert api.ok("POST", "topics/dead/send-back", {"q": ".a=1", "targets": ["jobs"]})["progress"]["sent"] == 1
         cluster.restart(holder)
         assert (drain(api, "dead"), keys(api, "jobs")) == (2, [1, 0, 2])

@@ -94,7 +94,17 @@ impl Ledger {
     pub fn has_room_for(&self, new: &Selection) -> bool {
         let others = self.sent.iter().filter(|old| !can_join(old, new));
         let bytes: usize = others.chain([new, new]).flat_map(serde_json::to_vec).map(|json| json.len()).sum();
-        bytes <= MAX_SELECTIONS_BYTES || (new.filter.is_none() && new.offsets.start <= self.offset)
+        bytes <= MAX_SELECTIONS_BYTES || self.moves_offset(new)
+    }
+
+    /// Whether no letter before the end of `new` stays unsent.
+    fn moves_offset(&self, new: &Selection) -> bool {
+        new.filter.is_none() && new.only.is_none() && new.targets.is_none() && new.offsets.start <= self.offset
+    }
+
+    /// Whether a slice that is noted just like `next` ends where that begins.
+    pub fn is_continued_by(&self, next: &Selection) -> bool {
+        self.sent.iter().any(|old| can_join(old, next) && old.offsets.end == next.offsets.start)
     }
 
     /// That of the slice that `next` continues. One search must not change its meaning halfway.
@@ -116,7 +126,7 @@ impl Ledger {
             !joins
         });
 
-        if new.filter.is_none() && new.only.is_none() && new.offsets.start <= self.offset {
+        if self.moves_offset(&new) {
             self.offset = self.offset.max(new.offsets.end);
         }
         self.sent.push(new);
@@ -125,6 +135,33 @@ impl Ledger {
 }
 
 fn can_join(one: &Selection, other: &Selection) -> bool {
-    let is_alike = one.filter == other.filter && one.only == other.only;
+    let is_alike = one.filter == other.filter && one.only == other.only && one.targets == other.targets;
     is_alike && one.offsets.start <= other.offsets.end && other.offsets.start <= one.offsets.end
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::ops::Range;
+
+    fn selection(offsets: Range<i64>, target: Option<&str>) -> Selection {
+        let targets = target.map(|name| [name.into()].into());
+        Selection { offsets, filter: None, only: None, targets, unknown_ids: Default::default(), decoding: None }
+    }
+
+    #[test]
+    fn the_offset_stays_before_skipped_letters() {
+        let mut ledger = Ledger::default();
+        ledger.note_sent(selection(0..5, None));
+        ledger.note_sent(selection(0..10, Some("a")));
+        assert!(ledger.is_continued_by(&selection(10..20, Some("a"))));
+        assert!(!ledger.is_continued_by(&selection(10..20, Some("b"))));
+
+        ledger.note_sent(selection(10..20, Some("a")));
+        ledger.note_sent(selection(0..20, Some("b")));
+        assert_eq!((ledger.offset, ledger.sent.len()), (5, 2));
+
+        ledger.note_sent(selection(0..20, None));
+        assert_eq!((ledger.offset, ledger.sent.len()), (20, 0));
+    }
 }

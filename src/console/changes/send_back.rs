@@ -6,6 +6,8 @@
 //!
 //! Whoever finds a pending round in the [`Ledger`] first writes what the logs lack of it. All slices run on the
 //! coordinator of the ledger's group, one at a time, so two people can press the button at once.
+//!
+//! Any producer can forge the header that names a letter's topic. So it writes only to the targets that the request names.
 
 use kafka_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest};
 use serde::{Deserialize, Serialize};
@@ -27,7 +29,9 @@ use crate::fault::check;
 use crate::nodes::Task;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::search::count::Spans;
-use crate::search::letters::{Decoding, Filter, FindLetters, FirstPartitions, Found, Letter, Rules, Scope, Selection};
+use crate::search::letters::{
+    Decoding, Filter, FindLetters, FirstPartitions, Found, Letter, Rules, Scope, Selection, Targets,
+};
 use crate::search::written::{FindBatch, Presence};
 use crate::search::{self, Blob, cursor};
 use crate::security::acl::Operation;
@@ -44,6 +48,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const ROUND_LETTERS: usize = 200;
 /// A partition with very many producers forgets the oldest after five minutes, whatever their expiration is.
 const SURELY_REMEMBERED_MS: i64 = 240_000;
+
+/// Forged letters can name any number of topics.
+const MAX_SKIPPED_TOPICS: usize = 20;
 
 /// What the user wants for the letters of an interrupted round, if nothing shows whether they have arrived.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -64,16 +71,25 @@ pub struct SendBack {
     readable: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     unconfirmed: Option<Unconfirmed>,
+    /// The topics that the user has confirmed. Only a dry run may lack them: it finds them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    targets: Option<Targets>,
     #[serde(skip_serializing)]
     cursor: Option<String>,
 }
 
 /// What one slice has done.
 #[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Progress {
     sent: usize,
     sent_before: usize,
     left_out: usize,
+    /// Letters for a topic that is not confirmed, or that the user cannot write to.
+    skipped: usize,
+    skipped_topics: BTreeSet<String>,
+    /// After a dry run, the topics that its preview shows.
+    targets: Targets,
     /// Offsets.
     remaining: i64,
     cursor: Option<String>,
@@ -82,11 +98,14 @@ pub struct Progress {
 pub async fn send_back(visit: &Visit, name: String, wanted: SendBack, is_dry_run: bool) -> Result<Plan, Fault> {
     let topic = visit.topic(Operation::Read, &name)?;
     visit.require(Operation::Read, Resource::Group(&group_of(&name)))?;
+    if wanted.targets.is_none() && !is_dry_run {
+        return Err(FaultKind::Invalid
+            .because("name the topics that may get letters in targets. A dry run lists them in progress.targets"));
+    }
     let mut change = Change::dangerous(format!("Send dead letters of topic {name} back"));
-    change.command = Command::curl(visit, &format!("/api/topics/{name}/send-back"), &json!(wanted).to_string()).text();
-    change.command += "\n# This sends for a second. Repeat it with progress.cursor as cursor, until that is null.";
+    change.command = command(visit, &name, &wanted);
 
-    let SendBack { q, case, key_format, value_format, readable, unconfirmed, cursor } = wanted;
+    let SendBack { q, case, key_format, value_format, readable, unconfirmed, targets, cursor } = wanted.clone();
     let (began_ms, rows) = cursor.map(|text| search::decoded::<3>(&topic, &text)).transpose()?.unzip();
     let began_ms = began_ms.unwrap_or_else(|| visit.broker().clock.wall_ms());
     let filter =
@@ -98,11 +117,12 @@ pub async fn send_back(visit: &Visit, name: String, wanted: SendBack, is_dry_run
         }
         None => first_spans(visit, &topic, &scope).await?,
     };
-    let task = Drain { topic: Arc::clone(&topic.name), filter: scope.filter, spans, unconfirmed, is_dry_run };
+    let task = Drain { topic: Arc::clone(&topic.name), filter: scope.filter, spans, unconfirmed, targets, is_dry_run };
 
     if is_dry_run {
         let drained = task.clone().at_coordinator(visit).await?;
         describe(&mut change, &name, &drained);
+        change.command = command(visit, &name, &SendBack { targets: Some(drained.progress.targets.clone()), ..wanted });
         if matches!(unconfirmed, Some(Unconfirmed::Skip)) {
             change.warnings.push("These numbers include the unconfirmed letters, which will be skipped.".to_owned());
         }
@@ -117,7 +137,19 @@ pub async fn send_back(visit: &Visit, name: String, wanted: SendBack, is_dry_run
     Ok(Plan { change, work: Box::pin(work) })
 }
 
+fn command(visit: &Visit, name: &str, wanted: &SendBack) -> String {
+    let curl = Command::curl(visit, &format!("/api/topics/{name}/send-back"), &json!(wanted).to_string()).text();
+    curl + "\n# This sends for a second. Repeat it with progress.cursor as cursor, until that is null."
+}
+
 impl Progress {
+    fn note_skipped(&mut self, topic: &str, count: usize) {
+        self.skipped += count;
+        if self.skipped_topics.len() < MAX_SKIPPED_TOPICS {
+            self.skipped_topics.insert(topic.to_owned());
+        }
+    }
+
     fn before(self, rest: &Spans, topic: &Topic, began_ms: i64) -> Self {
         let rows = rest.iter().map(|(partition, span)| [i64::from(*partition), span.start, span.end]);
         let cursor = (!rest.is_empty()).then(|| cursor::encode(topic.id, began_ms, rows));
@@ -152,14 +184,29 @@ fn describe(change: &mut Change, name: &str, Drained { progress, rest, targets, 
         let records = counted(progress.left_out, "record");
         change.warnings.push(format!("It leaves out {records} with no original topic, no content, or over 32 MiB."));
     }
+    let skipped = format!(
+        "{bound}{} for {}. A topic must exist, be yours to write to, and be among the targets if you name some",
+        counted(progress.skipped, "dead letter"),
+        Vec::from_iter(progress.skipped_topics.iter().map(String::as_str)).join(", ")
+    );
+    if progress.skipped > 0 {
+        change.warnings.push(format!("It skips {skipped}."));
+    }
+    if !rest.is_empty() {
+        let warning = "The preview has not read all letters. Those for topics that it does not list will be skipped.";
+        change.warnings.push(warning.to_owned());
+    }
     if *deletes_keys {
         change.warnings.push("A null value deletes its key from a compacted topic.".to_owned());
     }
     if progress.sent == 0 && rest.is_empty() {
         let group = group_of(name);
-        change.blocked = Some(format!(
-            "no dead letter of this search is left to send. Group {group} notes those that were sent: reset it to send them again"
-        ));
+        change.blocked = Some(match progress.skipped {
+            0 => format!(
+                "no dead letter of this search is left to send. Group {group} notes those that were sent: reset it to send them again"
+            ),
+            _ => "all dead letters that are left would be skipped".to_owned(),
+        });
     }
 }
 
@@ -192,6 +239,7 @@ pub struct Drain {
     filter: Option<Filter>,
     spans: Spans,
     unconfirmed: Option<Unconfirmed>,
+    targets: Option<Targets>,
     is_dry_run: bool,
 }
 
@@ -226,6 +274,9 @@ impl Task for Drain {
     async fn run(self, visit: Visit) -> Result<Drained, Fault> {
         let busy = |_| FaultKind::Unavailable.because("other dead letters are being sent back: try again");
         let _alone = timeout(PATIENCE, visit.console.sending_back.lock()).await.map_err(busy)?;
+        let usable = |named: &Targets| named.iter().filter(|name| writable(&visit, name).is_ok()).cloned().collect();
+        let targets: Option<Targets> = self.targets.as_ref().map(usable);
+        let counts = targets.iter().flatten().map(|name| (Arc::clone(name), 0)).collect();
         let mut sender = Sender {
             visit: &visit,
             source: visit.topic(Operation::Read, &self.topic)?,
@@ -234,7 +285,9 @@ impl Task for Drain {
             producer: None,
             unknown_ids: BTreeSet::new(),
             decoding: None,
-            drained: Drained::default(),
+            targets,
+            has_skipped: false,
+            drained: Drained { targets: counts, ..Drained::default() },
         };
 
         for (partition, mut span) in self.spans.clone() {
@@ -245,8 +298,17 @@ impl Task for Drain {
                 sender.drained.rest.insert(partition, span);
             }
         }
+
+        sender.drained.progress.targets = sender.drained.targets.keys().cloned().collect();
         Ok(sender.drained)
     }
+}
+
+fn writable(visit: &Visit, name: &str) -> Result<Arc<Topic>, Fault> {
+    if topics::is_internal(name) {
+        return Err(FaultKind::Invalid.because(format!("the broker keeps its own state in {name}")));
+    }
+    visit.topic(Operation::Write, name)
 }
 
 struct Sender<'a> {
@@ -260,6 +322,10 @@ struct Sender<'a> {
     /// Of the search in the present partition.
     unknown_ids: BTreeSet<i32>,
     decoding: Option<Decoding>,
+    /// Those of the task that the user could write to when the slice began.
+    targets: Option<Targets>,
+    /// In the present partition.
+    has_skipped: bool,
     drained: Drained,
 }
 
@@ -277,13 +343,26 @@ impl Sender<'_> {
             offsets,
             filter: self.task.filter.clone(),
             only: None,
+            targets: None,
             unknown_ids: self.unknown_ids.clone(),
             decoding: self.decoding.clone(),
         }
     }
 
+    /// What the ledger notes about these offsets. Skipped letters must not pass for sent ones.
+    fn sent(&self, offsets: Range<i64>) -> Selection {
+        Selection { targets: self.targets.clone().filter(|_| self.has_skipped), ..self.selection(offsets) }
+    }
+
+    fn skips(&self, letter: &Letter) -> bool {
+        match &self.targets {
+            Some(targets) => !targets.contains(letter.topic.as_str()),
+            None => self.target(letter).is_err(),
+        }
+    }
+
     fn require_room(&self, ledger: &Ledger, span: &Range<i64>) -> Result<(), Fault> {
-        if !ledger.has_room_for(&self.selection(span.clone())) {
+        if !ledger.has_room_for(&self.sent(span.clone())) {
             let group = group_of(&self.task.topic);
             return Err(FaultKind::Conflict.because(format!(
                 "group {group} cannot note another search: send back all the rest, or reset the group to forget what was sent"
@@ -299,13 +378,18 @@ impl Sender<'_> {
             true => Ledger::default(),
             false => patiently(|| Ledger::load(self.visit, &self.task.topic, partition)).await?,
         };
-        if !self.task.is_dry_run {
+        if self.task.is_dry_run {
+            self.show_pending(partition, &ledger).await?;
+        } else {
             self.repeat_pending(partition, &mut ledger).await?;
             if ledger.pending.is_some() {
                 return Ok(span.start);
             }
         }
         self.decoding = ledger.decoding_before(&self.selection(span.clone()));
+        // So all slices after the first skipped letter are noted as one.
+        let with_targets = Selection { targets: self.targets.clone(), ..self.selection(span.clone()) };
+        self.has_skipped = ledger.is_continued_by(&with_targets);
         self.require_room(&ledger, &span)?;
 
         let mut offset = span.start.max(ledger.offset);
@@ -322,9 +406,16 @@ impl Sender<'_> {
                 && let Some(round) = next_round(&mut rest)
             {
                 offset = rest.first().map_or(found.end_offset, |next| next.offset);
-                self.send(partition, &mut ledger, round, offset).await?;
-                ledger.note_sent(self.selection(span.start..offset));
-                has_sent = true;
+                if let Some(first) = round.first().filter(|first| self.skips(first)) {
+                    self.drained.progress.note_skipped(&first.topic, round.len());
+                    if !std::mem::replace(&mut self.has_skipped, true) {
+                        self.require_room(&ledger, &span)?;
+                    }
+                } else {
+                    self.send(partition, &mut ledger, round, offset).await?;
+                    ledger.note_sent(self.sent(span.start..offset));
+                    has_sent = true;
+                }
                 self.note_progress();
             }
 
@@ -336,7 +427,7 @@ impl Sender<'_> {
 
         // Also without a hit, so that the next slice joins this one.
         if !self.task.is_dry_run && (has_sent || !ledger.sent.is_empty()) {
-            ledger.note_sent(self.selection(span.start..offset));
+            ledger.note_sent(self.sent(span.start..offset));
             ledger.save(self.visit, &self.task.topic, partition).await?;
         }
         Ok(offset)
@@ -347,9 +438,7 @@ impl Sender<'_> {
         self.visit.ask(topics::leader(&self.source, partition)?, task).await
     }
 
-    /// The round stays pending if the slice ends before the logs are checked.
-    async fn repeat_pending(&mut self, partition: i32, ledger: &mut Ledger) -> Result<(), Fault> {
-        let Some(mut pending) = ledger.pending.clone() else { return Ok(()) };
+    async fn letters_of(&self, partition: i32, ledger: &Ledger, pending: &Pending) -> Result<Vec<Letter>, Fault> {
         let mut letters = Vec::new();
         let mut unread = pending.letters.clone();
         while !unread.offsets.is_empty() {
@@ -357,6 +446,23 @@ impl Sender<'_> {
             unread.offsets.start = found.end_offset;
             letters.extend(found.letters);
         }
+        Ok(letters)
+    }
+
+    /// A pending round is completed first, even if this search does not find it. So the user must confirm its topic, too.
+    async fn show_pending(&mut self, partition: i32, ledger: &Ledger) -> Result<(), Fault> {
+        let Some(pending) = &ledger.pending else { return Ok(()) };
+        let letters = self.letters_of(partition, ledger, pending).await?;
+        if let Some(first) = letters.first().filter(|first| !self.skips(first)) {
+            self.drained.targets.entry(first.topic.as_str().into()).or_default();
+        }
+        Ok(())
+    }
+
+    /// The round stays pending if the slice ends before the logs are checked.
+    async fn repeat_pending(&mut self, partition: i32, ledger: &mut Ledger) -> Result<(), Fault> {
+        let Some(mut pending) = ledger.pending.clone() else { return Ok(()) };
+        let mut letters = self.letters_of(partition, ledger, &pending).await?;
 
         let checked = self.drop_written(partition, &mut pending, &mut letters).await;
         if !matches!(checked, Ok(true)) {
@@ -454,11 +560,15 @@ impl Sender<'_> {
         self.write(partition, ledger, &pending, letters).await
     }
 
+    /// Every write asks here, also that of a round which another user has left pending.
     fn target(&self, letter: &Letter) -> Result<Arc<Topic>, Fault> {
-        if topics::is_internal(&letter.topic) {
-            return Err(FaultKind::Invalid.because(format!("the broker keeps its own state in {}", letter.topic)));
+        let topic = writable(self.visit, &letter.topic)?;
+        let is_confirmed = self.targets.as_ref().map_or(self.task.is_dry_run, |targets| targets.contains(&topic.name));
+        if !is_confirmed {
+            let why = "an interrupted request has begun to send them, but that topic is not among your targets";
+            return Err(FaultKind::Conflict.because(why));
         }
-        self.visit.topic(Operation::Write, &letter.topic)
+        Ok(topic)
     }
 
     /// The round stays pending only if it is unknown whether it is written.

@@ -57,6 +57,9 @@ impl Scope {
     }
 }
 
+/// Topics that letters go back to.
+pub type Targets = BTreeSet<Arc<str>>;
+
 /// The records of a partition that have one of these offsets, and match the filter.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Selection {
@@ -65,6 +68,9 @@ pub struct Selection {
     pub filter: Option<Filter>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only: Option<FirstPartitions>,
+    /// Only the letters for these topics were sent. The others were skipped, and can still be sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub targets: Option<Targets>,
     /// See [`Gaps::unknown_ids`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unknown_ids: BTreeSet<i32>,
@@ -109,15 +115,16 @@ pub struct FirstPartitions {
 struct Matcher {
     offsets: Range<i64>,
     only: Option<FirstPartitions>,
+    targets: Option<Targets>,
     filter: Option<(Query, Decoder)>,
     decoding: Option<Decoding>,
 }
 
 impl Matcher {
     fn new(visit: &Visit, topic: &str, selection: Selection) -> Result<Self, Fault> {
-        let Selection { offsets, filter, only, unknown_ids, decoding } = selection;
+        let Selection { offsets, filter, only, targets, unknown_ids, decoding } = selection;
         let Some(Filter { q, now_ms, case, key, value, readable, rules }) = filter else {
-            return Ok(Self { offsets, only, filter: None, decoding: None });
+            return Ok(Self { offsets, only, targets, filter: None, decoding: None });
         };
         let query = Query::parse_by(rules, &q, now_ms, case).map_err(|why| FaultKind::Invalid.because(why))?;
         let mut decoder = Decoder::new(visit, topic, Style { key, value, readable, ..Style::default() });
@@ -126,7 +133,7 @@ impl Matcher {
         let decoding = decoding.unwrap_or(Decoding { files: decoder.files_checksum(), replacements, contexts: None });
         let Decoding { replacements, contexts, .. } = decoding.clone();
         decoder.schemas.gaps = Some(Gaps { unknown_ids, replacements, contexts, ..Gaps::default() });
-        Ok(Self { offsets, only, filter: Some((query, decoder)), decoding: Some(decoding) })
+        Ok(Self { offsets, only, targets, filter: Some((query, decoder)), decoding: Some(decoding) })
     }
 
     fn has(&mut self, record: &Record<'_>, transaction: Option<Transaction>) -> bool {
@@ -136,6 +143,7 @@ impl Matcher {
 
     fn covers(&self, letter: &Letter) -> bool {
         self.only.is_none_or(|only| letter.partition_among(only.partition_count) < only.below)
+            && self.targets.as_ref().is_none_or(|targets| targets.contains(letter.topic.as_str()))
     }
 
     /// Takes over those ids of an earlier slice that are still unknown, so that the two can be noted as one.
