@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::letter::Origin;
 use self::target::Target;
+pub use self::target::{COPY_KEY, Route, TOPIC_KEY};
 use super::SharePartitionId;
 use super::delivery::Letters;
 use super::telemetry::ShareMetrics;
@@ -87,16 +88,22 @@ impl DeadLetters {
         letters: &[Letters],
     ) -> Result<(), ReplicaError> {
         let origin = Origin { topic: source.topic(), partition: id.partition, group_id: &id.group_id };
-        let copies = target::copies_records(&self.quorum_leader.cluster.image(), &id.group_id);
-        let max_batch_bytes = self.max_batch_bytes(id);
+        let image = self.quorum_leader.cluster.image();
+        let Route { topic, copies } = Route::of_group(&image, &id.group_id);
+        let topic = topic.cloned();
+        // The letters may wait long for their records.
+        drop(image);
+
+        let route = Route { topic: topic.as_ref(), copies };
+        let max_batch_bytes = self.max_batch_bytes(route.topic);
         let mut post = Post {
             office: self,
             origin,
             id,
-            copies,
+            route,
             max_batch_bytes,
             batch: BatchBuilder::default(),
-            descriptions: (copies && self.validates_schemas(id)).then(BatchBuilder::default),
+            descriptions: (copies && self.validates_schemas(route.topic)).then(BatchBuilder::default),
             held: None,
             closed: None,
         };
@@ -112,12 +119,12 @@ impl DeadLetters {
     }
 
     /// Writes a batch, and tries again while that may help.
-    async fn send(&self, id: &SharePartitionId, batch: &BytesMut) -> Result<(), Fault> {
+    async fn send(&self, id: &SharePartitionId, route: Route<'_>, batch: &BytesMut) -> Result<(), Fault> {
         let deadline = Instant::now() + PATIENCE;
         let mut pause = FIRST_PAUSE;
         loop {
             self.metrics.letters_sent(&id.group_id);
-            let fault = match self.send_once(id, batch).await {
+            let fault = match self.send_once(id, route, batch).await {
                 Ok(()) => return Ok(()),
                 Err(fault) => fault,
             };
@@ -131,10 +138,12 @@ impl DeadLetters {
         }
     }
 
-    async fn send_once(&self, id: &SharePartitionId, batch: &BytesMut) -> Result<(), Fault> {
-        let target = self.target(id).await?;
+    async fn send_once(&self, id: &SharePartitionId, route: Route<'_>, batch: &BytesMut) -> Result<(), Fault> {
+        let name = Route::of_group(&self.quorum_leader.cluster.image(), &id.group_id).topic_for(route).cloned();
+        let name = name.ok_or_else(|| Fault::Unusable("the group has no dead letter topic any more".to_owned()))?;
+        let target = self.target(id, &name).await?;
         // Only the handler of Produce can ask the schema registry.
-        if target.leader == self.brokers.own_id && !self.validates_schemas(id) {
+        if target.leader == self.brokers.own_id && !self.validates_schemas(Some(&name)) {
             let appended = async { self.append(&target, batch.clone())?.await.map_err(|error| fault_of(&error)) };
             return timeout(ACKNOWLEDGE_TIME, appended)
                 .await
@@ -256,7 +265,8 @@ async fn wait_for_copy(source: &Partition) -> Result<(), ReplicaError> {
 
 fn fault_of(error: &ReplicaError) -> Fault {
     match error {
-        ReplicaError::Log(log) if !log.is_refusal() => Fault::Refused(error.to_string()),
+        // Only these are about the letters. If the disk is full, hangs or has failed, another replica can take over.
+        ReplicaError::Log(LogError::Producer(_) | LogError::Batch(_)) => Fault::Refused(error.to_string()),
         _ => Fault::Passing(error.to_string()),
     }
 }
@@ -273,8 +283,8 @@ struct Post<'a> {
     office: &'a DeadLetters,
     origin: Origin<'a>,
     id: &'a SharePartitionId,
-    /// Whether letters have the keys and values of their records.
-    copies: bool,
+    /// That of the group when the letters were begun.
+    route: Route<'a>,
     max_batch_bytes: usize,
     batch: BatchBuilder,
     /// The same letters without keys and values, for a topic whose schemas may refuse those.
@@ -385,7 +395,7 @@ impl Post<'_> {
 
         let now_ms = self.office.clock.wall_ms();
         let sent = match may_block(|| letter::compressed(self.max_batch_bytes, &self.origin, letter, record, now_ms)) {
-            Some(batch) => self.office.send(self.id, &batch).await,
+            Some(batch) => self.office.send(self.id, self.route, &batch).await,
             None => Err(Fault::Refused(format!("its max.message.bytes is {}", self.max_batch_bytes))),
         };
         match &sent {
@@ -399,12 +409,12 @@ impl Post<'_> {
     }
 
     async fn send_or_describe(&self, batch: &BytesMut, descriptions: Option<BatchBuilder>) -> Result<(), Fault> {
-        let sent = self.office.send(self.id, batch).await;
+        let sent = self.office.send(self.id, self.route, batch).await;
         let (Err(Fault::Refused(reason)), Some(descriptions)) = (&sent, descriptions) else { return sent };
 
         tracing::warn!(share_partition = %self.id, reason, "a dead letter topic refuses copies of records; writing only where they are");
         let batch = descriptions.build().map_err(|error| Fault::Refused(error.to_string()))?;
-        self.office.send(self.id, &batch).await
+        self.office.send(self.id, self.route, &batch).await
     }
 
     /// The topic may refuse a batch for one of its letters, such as one without a key. This sends each on its own, and
@@ -412,7 +422,7 @@ impl Post<'_> {
     async fn send_singly(&self, batch: &BytesMut, unsent: &mut u64) -> Result<(), Fault> {
         let mut sent = Ok(());
         for single in letter::split(batch).map_err(|error| Fault::Refused(error.to_string()))? {
-            match self.office.send(self.id, &single).await {
+            match self.office.send(self.id, self.route, &single).await {
                 Ok(()) => {
                     *unsent -= 1;
                     self.office.metrics.letters_written(&self.id.group_id, 1);
@@ -430,7 +440,7 @@ impl Post<'_> {
         let sent = match (&self.closed, std::mem::take(&mut self.batch).build()) {
             (Some(reason), _) => Err(Fault::Refused(reason.clone())),
             (None, Ok(batch)) => match self.send_or_describe(&batch, descriptions).await {
-                Err(Fault::Refused(_)) if self.copies && count > 1 => self.send_singly(&batch, &mut count).await,
+                Err(Fault::Refused(_)) if self.route.copies && count > 1 => self.send_singly(&batch, &mut count).await,
                 sent => sent,
             },
             (None, Err(error)) => Err(Fault::Refused(error.to_string())),

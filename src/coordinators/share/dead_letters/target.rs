@@ -16,6 +16,8 @@ use crate::types::BrokerId;
 use crate::types::share_partition::SharePartitionId;
 use crate::types::topic_name::validate_topic_name;
 
+pub const TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
+pub const COPY_KEY: &str = "errors.deadletterqueue.copy.record.enable";
 /// The topic's own key that allows it.
 const ENABLE: &str = "errors.deadletterqueue.group.enable";
 
@@ -26,15 +28,33 @@ pub struct Target {
     pub leader: BrokerId,
 }
 
-/// `errors.deadletterqueue.topic.name` of the group.
-pub fn topic_name<'a>(image: &'a MetadataImage, group_id: &Arc<str>) -> Option<&'a Arc<str>> {
-    own(group_id, image)?.get("errors.deadletterqueue.topic.name").filter(|name| !name.is_empty())
+/// Where the dead letters of a group go, and whether they contain its records.
+#[derive(Clone, Copy)]
+pub struct Route<'a> {
+    pub topic: Option<&'a Arc<str>>,
+    pub copies: bool,
 }
 
-/// `errors.deadletterqueue.copy.record.enable` of the group.
-pub fn copies_records(image: &MetadataImage, group_id: &Arc<str>) -> bool {
-    let set = own(group_id, image).and_then(|own| own.get("errors.deadletterqueue.copy.record.enable"));
-    set.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+impl<'a> Route<'a> {
+    /// `value` returns the group's own value of a key.
+    pub fn of(value: impl Fn(&str) -> Option<&'a Arc<str>>) -> Self {
+        Self {
+            topic: value(TOPIC_KEY).filter(|name| !name.is_empty()),
+            copies: value(COPY_KEY).is_some_and(|text| text.trim().eq_ignore_ascii_case("true")),
+        }
+    }
+
+    pub(super) fn of_group(image: &'a MetadataImage, group_id: &Arc<str>) -> Self {
+        let configs = own(group_id, image);
+        Self::of(|key| configs?.get(key))
+    }
+
+    /// The topic for letters that were made under an `earlier` route. Their copies must not follow the group to a topic
+    /// that is only for descriptions: whoever has chosen that one needed no right to read the records.
+    pub(super) fn topic_for(self, earlier: Self) -> Option<&'a Arc<str>> {
+        let topic = self.topic?;
+        if earlier.copies && !self.copies { earlier.topic } else { Some(topic) }
+    }
 }
 
 /// The configuration of the group's topic, or that of a new topic.
@@ -84,12 +104,9 @@ fn find(
 
 impl DeadLetters {
     /// The partition for the records of a share partition. Creates the topic if that is allowed.
-    pub(super) async fn target(&self, id: &SharePartitionId) -> Result<Target, Fault> {
+    pub(super) async fn target(&self, id: &SharePartitionId, name: &Arc<str>) -> Result<Target, Fault> {
         let config = self.config.load_full();
         let image = self.quorum_leader.cluster.image();
-        let Some(name) = topic_name(&image, &id.group_id) else {
-            return Err(Fault::Unusable("the group has no dead letter topic any more".to_owned()));
-        };
         if let Some(target) = find(&image, &config, name, id.partition)? {
             return Ok(target);
         }
@@ -98,16 +115,16 @@ impl DeadLetters {
         created.ok_or_else(|| Fault::Passing(format!("topic {name} is being created")))
     }
 
-    pub(super) fn validates_schemas(&self, id: &SharePartitionId) -> bool {
+    pub(super) fn validates_schemas(&self, name: Option<&Arc<str>>) -> bool {
         let image = self.quorum_leader.cluster.image();
-        let of_topic = topic_name(&image, &id.group_id).map(|name| topic_config(&image, &self.config.load(), name));
+        let of_topic = name.map(|name| topic_config(&image, &self.config.load(), name));
         of_topic.is_some_and(|config| config.schema_validation.is_some())
     }
 
     /// `max.message.bytes` of the group's topic.
-    pub(super) fn max_batch_bytes(&self, id: &SharePartitionId) -> usize {
+    pub(super) fn max_batch_bytes(&self, name: Option<&Arc<str>>) -> usize {
         let (image, config) = (self.quorum_leader.cluster.image(), self.config.load());
-        let of_topic = topic_name(&image, &id.group_id).map(|name| topic_config(&image, &config, name));
+        let of_topic = name.map(|name| topic_config(&image, &config, name));
         let most = of_topic.map_or(config.topic_defaults.max_message_bytes, |of_topic| of_topic.max_message_bytes);
         usize::try_from(most).unwrap_or(0)
     }
@@ -129,6 +146,17 @@ mod tests {
     use super::*;
     use crate::config::fixtures::broker;
     use crate::group::test_topics::TestTopics;
+
+    #[test]
+    fn copies_on_their_way_do_not_go_to_a_topic_for_descriptions() {
+        let names: [Arc<str>; 2] = ["dlq.old".into(), "dlq.new".into()];
+        let [old, new] = names.each_ref().map(Some);
+        let route = |topic, copies| Route { topic, copies };
+        assert_eq!(route(new, false).topic_for(route(old, true)), old);
+        assert_eq!(route(new, true).topic_for(route(old, true)), new);
+        assert_eq!(route(new, false).topic_for(route(old, false)), new);
+        assert_eq!(route(None, false).topic_for(route(old, true)), None);
+    }
 
     #[test]
     fn only_topics_that_allow_it_are_used() {

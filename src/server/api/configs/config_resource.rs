@@ -5,6 +5,7 @@ use kafka_protocol::ResponseError;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use super::dead_letter_rights::{DeadLetterRights, KeyChanges};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::{RequestContext, Scope};
@@ -97,9 +98,13 @@ async fn check_key_stores(broker: &Broker, named: &[&str], after: BTreeMap<Strin
 /// configuration that a broker would have. `ask_leader` passes the resources
 /// that have a change on to the quorum's leader, and returns the error of each, or `None` if this node is the leader.
 /// `decide` is the quorum's decision on the changes.
-pub async fn alter<R: Clone, C: Send + 'static, A: Future<Output = Option<Vec<Option<ApiError>>>>>(
-    broker: &Broker,
-    access: &Access<'_>,
+pub(super) async fn alter<
+    R: Clone,
+    C: KeyChanges + Send + 'static,
+    A: Future<Output = Option<Vec<Option<ApiError>>>>,
+>(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
     resources: &[R],
     alteration: fn(&R) -> Alteration<'_>,
     (prepare, after): (
@@ -109,6 +114,7 @@ pub async fn alter<R: Clone, C: Send + 'static, A: Future<Output = Option<Vec<Op
     ask_leader: impl FnOnce(Vec<R>) -> A,
     decide: impl FnOnce(&MetadataImage, &TableRules, &[(ConfigResource, C)]) -> Decision<ConfigResults> + Send + 'static,
 ) -> Vec<Option<ApiError>> {
+    let access = &Access::of(broker, context);
     let alterations: Vec<Alteration<'_>> = resources.iter().map(alteration).collect();
     let repeated = repeated(&alterations);
     let mut errors = Vec::with_capacity(resources.len());
@@ -142,7 +148,7 @@ pub async fn alter<R: Clone, C: Send + 'static, A: Future<Output = Option<Vec<Op
             let refused: Vec<Option<ApiError>> = refused.collect();
             let allowed = changes.into_iter().zip(&refused).filter(|(_, error)| error.is_none());
             let allowed: Vec<_> = allowed.map(|(change, _)| change).collect();
-            let mut decided = decided(broker, allowed, decide).await.into_iter();
+            let mut decided = decided(broker, context, allowed, decide).await.into_iter();
             refused.into_iter().map(|error| error.or_else(|| decided.next().flatten())).collect()
         }
     };
@@ -156,8 +162,9 @@ pub async fn alter<R: Clone, C: Send + 'static, A: Future<Output = Option<Vec<Op
 }
 
 /// The quorum's decision on the changes: the error of each, in the same order.
-async fn decided<C: Send + 'static>(
-    broker: &Broker,
+async fn decided<C: KeyChanges + Send + 'static>(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
     changes: Vec<(ConfigResource, C)>,
     decide: impl FnOnce(&MetadataImage, &TableRules, &[(ConfigResource, C)]) -> Decision<ConfigResults> + Send + 'static,
 ) -> Vec<Option<ApiError>> {
@@ -165,11 +172,26 @@ async fn decided<C: Send + 'static>(
         return Vec::new();
     }
     let (count, rules) = (changes.len(), broker.cluster.config_rules(broker.config()));
-    match broker.cluster.propose_at(move |image| decide(image, &rules, &changes)).await {
-        Ok((results, offset)) => {
+    let own_broker = Arc::clone(broker);
+    let context = RequestContext { memory: None, ..context.clone() };
+    let proposal = broker.cluster.propose_at(move |image| {
+        let access = Access::of(&own_broker, &context);
+        let rights = DeadLetterRights::new(&access, image);
+        let refused: Vec<_> = changes.iter().map(|(resource, change)| rights.check(resource, change).err()).collect();
+        let allowed = changes.into_iter().zip(&refused).filter(|(_, error)| error.is_none());
+        let allowed: Vec<_> = allowed.map(|(change, _)| change).collect();
+
+        let Decision { records, reply } = decide(image, &rules, &allowed);
+        let mut decided = reply.into_iter().map(|(_, result)| result.err());
+        let errors: Vec<_> = refused.into_iter().map(|error| error.or_else(|| decided.next().flatten())).collect();
+        Decision { records, reply: errors }
+    });
+
+    match proposal.await {
+        Ok((errors, offset)) => {
             // So that this broker's next answer contains the change.
             broker.cluster.wait_published(offset).await;
-            results.into_iter().map(|(_, result)| result.err()).collect()
+            errors
         }
         Err(error) => vec![Some(ApiError::from(error)); count],
     }
