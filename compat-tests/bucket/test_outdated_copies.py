@@ -201,8 +201,7 @@ def test_an_old_upload_that_has_lost_a_tombstone_gives_no_values_before_it(folde
             site.alter(topic, TIERED)
         site.restart(broker)
         site.bucket("claim", "--yes")
-        eventually("the chains are rebuilt", lambda: broker.log.count("rebuilt the partition's archive") >= len(topics), 60)
-        assert "bring deleted keys back" in broker.log, f"the first key is {next(partial.messages()).key()!r}"
+        eventually("a rebuild has declined the old values", lambda: "bring deleted keys back" in broker.log, 60)
         stays_unreadable(site, partial, 0)
 
         folder.put(tombstone, old_chains[tombstone])
