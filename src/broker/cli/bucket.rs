@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::salvage::Salvage;
 use super::{FAILED, print, refused};
 use crate::archive::keeper::check::CheckReport;
-use crate::archive::keeper::claim::ClaimReport;
+use crate::archive::keeper::claim::{AtRisk, ClaimReport};
 use crate::archive::keeper::jobs::{Answer, Question, Task};
 use crate::archive::keeper::problems::Problem;
 use crate::client::{Client, ClientError, ClientProperties, To};
@@ -157,6 +157,34 @@ fn check_text(report: &CheckReport) -> String {
     out
 }
 
+fn at_risk_text(report: &ClaimReport) -> String {
+    let mut out = String::new();
+    if report.at_risk.is_empty() {
+        return out;
+    }
+
+    let _ =
+        writeln!(out, "These partitions ({}) have objects whose records this cluster may lack:", report.at_risk_count);
+    for AtRisk { topic, topic_id, partition, exists, folder, objects, bytes } in &report.at_risk {
+        let name = match topic {
+            Some(topic) if *exists => format!("{topic}-{partition}"),
+            Some(topic) => format!("{topic}-{partition}, which the topic does not have now"),
+            None => format!("partition {partition} of an unknown topic"),
+        };
+        let _ = writeln!(out, "  {name}: {objects} objects ({bytes} bytes) in {folder}, topic id {topic_id}");
+    }
+    if report.at_risk_count > report.at_risk.len() {
+        let _ = writeln!(out, "Only the first {} are shown.", report.at_risk.len());
+    }
+
+    let when = if report.claimed { "now" } else { "before the claim" };
+    let _ = writeln!(
+        out,
+        "To keep the records, run `ottla bucket salvage --config server.properties --topic-id ID --to NEW_TOPIC` for each topic {when}, or copy these folders out of the bucket. Salvaged partitions stay in this list."
+    );
+    out
+}
+
 fn claim_text(report: &ClaimReport) -> String {
     let mut out = String::new();
     if report.claimed {
@@ -177,6 +205,7 @@ fn claim_text(report: &ClaimReport) -> String {
             report.rest.ahead_objects
         );
     }
+    out.push_str(&at_risk_text(report));
     let _ =
         writeln!(out, "Any other cluster or copy on this bucket {will} stop uploading, and lose its records there.");
     if report.lost_archive_count > 0 {

@@ -1,0 +1,34 @@
+"""`ottla bucket claim` names the partitions that a restore has forgotten, and its advice keeps their records."""
+
+import re
+
+from kit import COLD, Site, Topic, number_of, same, says
+from nodes import eventually
+from runner import Schedule
+from stores import FolderStore
+from test_owners import back_up
+from test_salvage import restore, salvage
+
+
+@Schedule(seconds=12)
+def test_a_claim_names_forgotten_partitions_and_how_to_keep_them(folder: FolderStore) -> None:
+    with Site(folder) as site:
+        topic = site.create("orders", COLD)
+        back_up(site, site.folder / "backup")
+        site.tool("topics", "--alter", "--topic", "orders", "--partitions", 3)
+        topic.write([number for number in range(30) if number % 3], topic.producer(), partitions=3)
+        for partition in (1, 2):
+            topic.until_evicted(10, partition)
+
+        restore(site)
+        site.tool("topics", "--alter", "--topic", "orders", "--partitions", 2)
+        preview = site.bucket("claim", code=1)
+        says(preview, "  orders-1: ", "  orders-2, which the topic does not have now: ", "--topic-id ID --to NEW_TOPIC")
+        assert "orders-0" not in preview, preview
+
+        [topic_id] = set(re.findall(r"topic id (\S+)", preview))
+        says(salvage(site, "--topic-id", topic_id, "--to", "saved"), "Copied 20 records")
+        says(site.bucket("claim", "--yes"), "orders-2")
+        eventually("the claim deletes the objects", lambda: not folder.sizes(f"{topic.folder}2/"))
+        saved = Topic(site.node.bootstrap, "saved").messages(partitions=3)
+        same(sorted(number_of(message.value() or b"") for message in saved), [number for number in range(30) if number % 3])
