@@ -68,7 +68,7 @@ pub(super) fn is_named(settings: &Settings) -> bool {
 }
 
 /// Whether the broker would start empty in the folders that `log.dir` gives, although `earlier` has its records.
-fn leaves_behind(given: &str, earlier: &Path, own_id: Option<i32>) -> bool {
+pub(super) fn leaves_behind(given: &str, earlier: &Path, own_id: Option<i32>) -> bool {
     let is_unused = given.split(',').all(|folder| any_last_use(Path::new(folder.trim())).is_none());
     is_unused && has_id(earlier, own_id) != Some(false)
 }

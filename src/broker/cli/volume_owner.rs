@@ -22,8 +22,10 @@ use crate::config::{Settings, meta_properties};
 /// `USER` in the Dockerfile. Any other user was chosen on purpose, and stays.
 const IMAGE_USER: u32 = 1000;
 const CAP_SETUID: u32 = 1 << 7;
-const FOLDER_VARIABLES: [&str; 5] =
-    ["KAFKA_LOG_DIRS", "KAFKA_LOG_DIR", "KAFKA_LOGS_DIRS", "KAFKA_CFG_LOG_DIRS", "KAFKA_CFG_LOG_DIR"];
+const LOG_DIRS_VARIABLES: [&str; 3] = ["KAFKA_LOG_DIRS", "KAFKA_LOGS_DIRS", "KAFKA_CFG_LOG_DIRS"];
+/// The broker may ignore these: see [`data_folder::is_named`].
+const LOG_DIR_VARIABLES: [&str; 2] = ["KAFKA_LOG_DIR", "KAFKA_CFG_LOG_DIR"];
+const ID_VARIABLES: [&str; 4] = ["KAFKA_NODE_ID", "KAFKA_CFG_NODE_ID", "KAFKA_BROKER_ID", "KAFKA_CFG_BROKER_ID"];
 /// Where users of apache/kafka and bitnami put their own settings.
 const MOUNTED_FILES: [&str; 4] = [
     "/opt/bitnami/kafka/config/server.properties",
@@ -76,7 +78,7 @@ fn this_command() -> io::Result<Command> {
 
 /// The data folders that this process may mean: those that its arguments and settings name, or else the usual ones.
 fn folders() -> Vec<PathBuf> {
-    let mut lists: Vec<String> = FOLDER_VARIABLES.iter().filter_map(|name| env::var(name).ok()).collect();
+    let mut lists = values_of(&LOG_DIRS_VARIABLES);
     let mut folders = Vec::new();
     for path in env::args_os().skip(1).map(PathBuf::from).chain(MOUNTED_FILES.map(PathBuf::from)) {
         let mut settings = Settings::default();
@@ -89,11 +91,24 @@ fn folders() -> Vec<PathBuf> {
             lists.extend(settings.get("log.dirs").or(settings.get("log.dir")).map(str::to_owned));
         }
     }
+
+    let of_log_dir = values_of(&LOG_DIR_VARIABLES);
     if lists.is_empty() {
-        folders.extend(data_folder::left_by_kafka());
+        let own_id = values_of(&ID_VARIABLES).iter().filter_map(|id| id.trim().parse().ok()).find(|id| *id >= 0);
+        folders.extend(data_folder::left_by_kafka().filter(|earlier| stays_in_use(earlier, &of_log_dir, own_id)));
     }
+    lists.extend(of_log_dir);
     folders.extend(lists.iter().flat_map(|list| list.split(',')).map(|folder| PathBuf::from(folder.trim())));
     folders
+}
+
+fn values_of(variables: &[&str]) -> Vec<String> {
+    variables.iter().filter_map(|name| env::var(name).ok()).collect()
+}
+
+/// Whether the broker takes Kafka's earlier folder, whatever the variables for `log.dir` say.
+fn stays_in_use(earlier: &Path, of_log_dir: &[String], own_id: Option<i32>) -> bool {
+    of_log_dir.iter().all(|given| data_folder::leaves_behind(given, earlier, own_id))
 }
 
 /// The user as whom a broker has run in the folder, if this process cannot write that user's files.
@@ -129,4 +144,25 @@ fn call(number: libc::c_long, arguments: [u32; 3]) -> io::Result<()> {
     // SAFETY: both calls of this file use no memory.
     let result = unsafe { libc::syscall(number, first, second, third, unused, unused) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kafkas_earlier_folder_counts_while_the_variables_folder_is_unused() {
+        let earlier = tempfile::tempdir().unwrap();
+        fs::write(earlier.path().join(meta_properties::FILE), "version=1\ncluster.id=c\nnode.id=1\n").unwrap();
+        let given = tempfile::tempdir().unwrap();
+        let of_log_dir = [given.path().to_str().unwrap().to_owned()];
+
+        assert!(stays_in_use(earlier.path(), &[], Some(2)));
+        assert!(stays_in_use(earlier.path(), &of_log_dir, None));
+        assert!(stays_in_use(earlier.path(), &of_log_dir, Some(1)));
+        assert!(!stays_in_use(earlier.path(), &of_log_dir, Some(2)));
+
+        fs::write(given.path().join(meta_properties::OWN), "").unwrap();
+        assert!(!stays_in_use(earlier.path(), &of_log_dir, Some(1)));
+    }
 }
