@@ -273,6 +273,23 @@ test("by keys: page through a topic, empty it and delete it, but only with its n
   visitor.assertNoFaults(/404.*drafts/);
 });
 
+test("an open dialog does not empty a new topic of the same name", async () => {
+  await write("reborn");
+  await jumpTo("reborn");
+  await visitor.press("E");
+  await visitor.sees("Preview", "dialog");
+  await page.getByLabel("to confirm").fill("reborn");
+
+  await admin.deleteTopics({ topics: ["reborn"] });
+  await admin.createTopics({ topics: [{ topic: "reborn" }] });
+  await write("reborn");
+  await page.locator("dialog").getByRole("button", { name: "Delete records" }).click();
+  await visitor.sees("deleted and created again", "dialog");
+  assert.equal((await admin.fetchTopicOffsets("reborn"))[0].low, "0");
+  await visitor.press("Escape");
+  visitor.assertNoFaults(/(404|409|503).*reborn/);
+});
+
 test("register a schema, produce with it, change the rules, and delete it", async () => {
   const schema = (type = "") => JSON.stringify({ type: "record", name: "Count", fields: [{ name: "n", type }] });
   await admin.createTopics({ topics: [{ topic: "counts" }] });
