@@ -713,6 +713,23 @@ async fn a_topic_that_is_made_again_inherits_no_offsets() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_late_commit_for_a_deleted_topic_leaves_the_offset_of_the_new_one() {
+    let mut world = World::new(GroupConfig::default()).await;
+    world.topics(|topics| topics.delete("topic"));
+    world.topics(|topics| topics.create("topic", 6));
+    let topic_id = world.topics.id("topic");
+    let mut request = commit_request(GROUP, "", -1, 7);
+    request.topics[0].topic_id = topic_id;
+    world.coordinator.commit_offsets(request).await.unwrap();
+
+    let late = world.coordinator.commit_offsets(commit_request(GROUP, "", -1, 500)).await.unwrap();
+    assert_eq!(late[0].partitions, [(0, Some(ResponseError::UnknownTopicOrPartition))]);
+    let asked = vec![FetchTopic { name: "topic".into(), topic_id, partitions: vec![0] }];
+    let found = world.coordinator.fetch_offsets(GROUP, FetchRequest::from_outside(Some(asked), true)).await.unwrap();
+    assert_eq!(found[0].partitions[0].offset, 7);
+}
+
+#[tokio::test(start_paused = true)]
 async fn thousands_of_groups_load_and_leave() {
     let world = World::new(GroupConfig::default()).await;
     for index in 0..2_000 {

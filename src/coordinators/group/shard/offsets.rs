@@ -104,8 +104,15 @@ impl GroupShard {
         let topics = self.environment.topics();
         let mut results = Vec::with_capacity(request.topics.len());
         for (topic_place, topic) in request.topics.iter().enumerate() {
+            // A commit that has waited must not replace the group's offset in the topic that has the name now.
+            let is_replaced = topics.image.topic(&topic.name).is_some_and(|newest| newest.id != topic.topic_id)
+                && topics.image.was_deleted(&topic.topic_id);
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for (place, partition) in topic.partitions.iter().enumerate() {
+                if is_replaced {
+                    partitions.push((partition.index, Some(ResponseError::UnknownTopicOrPartition)));
+                    continue;
+                }
                 if let Some(Some(error)) = refused.get(topic_place).and_then(|of_topic| of_topic.get(place)) {
                     partitions.push((partition.index, Some(*error)));
                     continue;
