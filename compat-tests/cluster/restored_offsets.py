@@ -8,9 +8,9 @@ from confluent_kafka import Producer, TopicPartition
 from load import consumer, flush
 from losses import create, write
 from lost_offsets import COMPACT, OFFSETS, commit, fetch
-from nodes import Cluster, Node, eventually, tool
+from nodes import Cluster, Node, eventually, pause, resume, tool
 from quorum import AT_ONCE, topics
-from replication import until_in_sync
+from replication import in_sync, until_in_sync
 from restored_metadata import back_up, restore
 from share import GROUP, TOPIC, Worker, lags
 
@@ -128,6 +128,23 @@ def test_an_old_copy_of_a_partition_that_is_added_again_follows_and_saves_its_re
         new = numbered(b"new", 150)
         write_partition(node, new)
         assert read_as_group(node, new[-1]) == new
+
+
+def test_an_empty_follower_is_not_in_sync_with_the_old_copy_of_a_partition_that_is_added_again() -> None:
+    with Cluster(voters=1, outside=2, settings=AT_ONCE | {"broker.session.timeout.ms": 120_000}) as cluster:
+        node, _, follower = cluster.nodes.values()
+        create(node, TOPIC, "2:3")
+        back_up(node)
+        tool("topics", "--alter", "--topic", TOPIC, "--partitions", 2, "--replica-assignment", "2:3,2:1", node=node)
+        write_partition(node, numbered(b"old", 100))
+        restore_controller(cluster)
+
+        pause(follower)
+        tool("topics", "--alter", "--topic", TOPIC, "--partitions", 2, "--replica-assignment", "2:3,2:3", node=node)
+        counts = in_sync(node, TOPIC)
+        resume(follower)
+        assert counts[1] == 1, counts
+        until_in_sync(cluster, 2, TOPIC)
 
 
 def test_a_share_group_reads_all_of_a_partition_that_is_added_again_after_a_restore() -> None:

@@ -106,7 +106,13 @@ fn add(
     quota(partitions.len())?;
 
     let first_epoch = forgotten_epochs::of_added_partitions(image, topic);
-    partitions.iter_mut().for_each(|state| state.leader_epoch = first_epoch.unwrap_or(0));
+    if let Some(first_epoch) = first_epoch {
+        for state in &mut partitions {
+            state.leader_epoch = first_epoch;
+            // The leader may still have records of the forgotten partition. The others are in sync once they have them.
+            state.isr = Replicas::from_iter([state.leader]);
+        }
+    }
     let mut records = vec![Record::PartitionsAdded { topic_id: topic.id, first: present, partitions }];
     if first_epoch.is_some() {
         let added = (present..request.count).map(|partition| TopicIdPartition { topic_id: topic.id, partition });
