@@ -267,6 +267,12 @@ impl PartitionLog {
         self.place.load_full()
     }
 
+    /// Whether the log is in this place, and no move has begun to take its rows from there.
+    pub fn stays_in(&self, place: &Arc<Place>) -> bool {
+        let state = self.state.lock();
+        matches!(state.course, Course::Open) && Arc::ptr_eq(&self.place.load(), place)
+    }
+
     pub fn is_in(&self, store: &Arc<impl StoreStatus + ?Sized>) -> bool {
         self.place.load().is_in(store)
     }

@@ -170,6 +170,11 @@ impl Partition {
             return Err(LogError::Truncating(self.id()));
         };
         stored?;
+
+        // A move to another log directory may have missed these rows. The next attempt stores them there.
+        if !self.log.stays_in(&place) {
+            return Err(LogError::Truncating(self.id()));
+        }
         Ok(true)
     }
 }
