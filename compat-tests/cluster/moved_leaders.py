@@ -103,6 +103,39 @@ def test_preferred_elections_under_load_keep_all_records() -> None:
         writer.check(controller)
 
 
+def elect_a_follower_that_hangs(hang_s: float, replicas: str, min_in_sync: int) -> None:
+    """Broker 2 leads, and 3 follows. Broker 4 is away."""
+    settings = {"auto.leader.rebalance.enable": "false", "broker.session.timeout.ms": 120_000}
+    with Cluster(voters=1, outside=3, settings=settings) as cluster:
+        controller, _, follower, away = cluster.nodes.values()
+        create(controller, "records", replicas, "--config", f"min.insync.replicas={min_in_sync}")
+        assert away.stop() == 0
+        until_in_sync(cluster, 2, "records")
+        writer = Writer(controller)
+        writer.write(10)
+
+        move(controller, [3, *(int(broker) for broker in replicas.split(":") if broker != "3")])
+        pause(follower)
+        writer.write(50, padding_bytes=100_000)
+        wake = threading.Timer(hang_s, resume, [follower])
+        wake.start()
+        tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=controller)
+        wake.join()
+
+        assert "\tLeader: 3\t" in tool("topics", "--describe", "--topic", "records", node=controller)
+        cluster.restart(away)
+        until_in_sync(cluster, len(replicas.split(":")), "records")
+        writer.check(controller)
+
+
+def test_an_election_waits_for_as_long_as_the_successor_hangs() -> None:
+    elect_a_follower_that_hangs(5, "2:3", min_in_sync=1)
+
+
+def test_an_election_with_too_few_replicas_in_sync_keeps_all_records() -> None:
+    elect_a_follower_that_hangs(1, "2:3:4", min_in_sync=3)
+
+
 def test_a_move_to_a_follower_that_lags_keeps_all_records() -> None:
     with Cluster(voters=1, outside=2, settings={"min.insync.replicas": 1, "broker.session.timeout.ms": 120_000}) as cluster:
         controller, _, follower = cluster.nodes.values()

@@ -316,7 +316,8 @@ async fn end_moves(voter: &Voter, config: &BrokerConfig) -> Result<(), ClusterEr
         return Ok(());
     }
 
-    let (cancelled, _) = voter.propose(decide).await?;
+    // The new replica of a cancelled move may lead already.
+    let cancelled = voter.drains.propose(Undrained::Fail, decide).await?;
     for (id, change) in cancelled {
         let topic = image.topic_name(&id.topic_id).map_or("", |name| &**name);
         info!(topic, partition = id.partition, from = change.from, to = change.to, "the balancer has cancelled a move");

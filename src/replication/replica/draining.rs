@@ -8,7 +8,6 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::replicator::Replicator;
-use super::waiters::OffsetWait;
 use crate::types::TopicIdPartition;
 
 /// Producers may get errors meanwhile.
@@ -25,7 +24,7 @@ pub(super) async fn before_leaving(replicator: &Replicator, ids: &[TopicIdPartit
         let leadership = partition.check_leader(-1).ok()?;
         // No follower can read from a disk that hangs.
         let is_stalled = replicas.pending_changes.stalled.has(partition.log());
-        (!is_stalled).then(|| partition.drain(leadership.leader_epoch).done())
+        (!is_stalled).then_some(async move { partition.drain(leadership.leader_epoch).await })
     };
     let _ = timeout(LEAVING_PATIENCE, join_all(ids.iter().filter_map(drain))).await;
 }
@@ -41,9 +40,12 @@ pub(super) async fn keep(replicator: &Replicator) {
             biased;
             () = pending.some() => {
                 for (id, leader_epoch) in pending.take() {
-                    let partition = replicator.replicas.partition(id.topic_id, id.partition);
-                    let copied = partition.map_or(OffsetWait::Passed, |partition| partition.drain(leader_epoch));
-                    draining.push(async move { copied.done().await.ok().map(|()| (id, leader_epoch)) });
+                    draining.push(async move {
+                        if let Some(partition) = replicator.replicas.partition(id.topic_id, id.partition) {
+                            partition.drain(leader_epoch).await.ok()?;
+                        }
+                        Some((id, leader_epoch))
+                    });
                 }
             }
             Some(ended) = batches.next() => {

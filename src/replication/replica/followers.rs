@@ -64,6 +64,10 @@ impl Follower {
             longer_end: None,
         }
     }
+
+    fn has_caught_up_within(&self, time: Duration) -> bool {
+        self.caught_up_at.is_some_and(|at| at.elapsed() <= time)
+    }
 }
 
 /// A follower's fetch, as far as the leader needs to know it.
@@ -110,7 +114,7 @@ pub struct Followers {
     asked: Option<Vec<(BrokerId, i64)>>,
     /// The high watermark does not move while fewer replicas are in sync (KIP-966).
     min_in_sync: usize,
-    /// If a reassignment takes the leader's replica away: the end of its log when it learned that.
+    /// If a reassignment takes the leader's replica away: the end of the writes that may not have waited for its successor.
     leaving_from: Option<i64>,
     /// `replica.lag.time.max.ms`
     lag_time_max: Duration,
@@ -291,6 +295,7 @@ impl Followers {
             return;
         }
         let now = Instant::now();
+        let was_recent = follower.has_caught_up_within(self.lag_time_max);
         if fetch.fetch_offset >= end_offset {
             follower.caught_up_at = Some(now);
         } else if let Some((at, end_then)) = follower.last_fetch
@@ -300,6 +305,12 @@ impl Followers {
             follower.caught_up_at = follower.caught_up_at.max(Some(at));
         }
         follower.last_fetch = Some((now, end_offset));
+
+        let becomes_recent = !was_recent && follower.has_caught_up_within(self.lag_time_max);
+        if becomes_recent && self.leaving_from.is_some() && self.are_too_few() {
+            // So far no write has waited for this follower.
+            self.leaving_from = self.leaving_from.max(Some(end_offset));
+        }
     }
 
     /// As [`Self::fetched`], for a follower that has all records before this leader's epoch, and more in its place.
@@ -362,18 +373,20 @@ impl Followers {
 
     /// Up to where every replica has the records that must have them. `None` if it cannot move now.
     pub fn high_watermark(&self, end_offset: i64) -> Option<i64> {
-        if self.isr.len() < self.min_in_sync {
-            return None;
-        }
-        let mut high_watermark = end_offset;
+        (!self.are_too_few()).then(|| self.copied_end(end_offset))
+    }
+
+    /// Up to where the in-sync followers have the records, and those that are about to join them.
+    pub fn copied_end(&self, end_offset: i64) -> i64 {
+        let mut copied_end = end_offset;
         for follower in self.followers.iter().filter(|follower| follower.end_offset < end_offset) {
             let is_asked = self.asked.as_ref().is_some_and(|asked| asked.iter().any(|(id, _)| *id == follower.id));
             // Without the last rule, a replica could never reach the high watermark of a busy partition.
             if is_asked || self.isr.contains(&follower.id) || self.is_recent(follower) {
-                high_watermark = high_watermark.min(follower.end_offset);
+                copied_end = copied_end.min(follower.end_offset);
             }
         }
-        Some(high_watermark)
+        copied_end
     }
 
     /// What keeps the high watermark below `end_offset`, for people.
@@ -391,7 +404,7 @@ impl Followers {
     }
 
     fn is_recent(&self, follower: &Follower) -> bool {
-        follower.caught_up_at.is_some_and(|at| at.elapsed() <= self.lag_time_max)
+        follower.has_caught_up_within(self.lag_time_max)
     }
 
     /// Whether a replica that is not in sync has what it needs to be.
@@ -404,8 +417,9 @@ impl Followers {
         let is_drained = match self.leaving_from {
             None => true,
             // They pile up behind a high watermark that stands still.
-            Some(_) if self.are_too_few() => {
-                self.is_recent(follower) || (follower.had_all && follower.end_offset >= self.end_offset)
+            Some(offset) if self.are_too_few() => {
+                let is_awaited = self.is_recent(follower) && follower.end_offset >= offset;
+                is_awaited || (follower.had_all && follower.end_offset >= self.end_offset)
             }
             Some(offset) => high_watermark >= offset,
         };
@@ -517,6 +531,22 @@ mod tests {
         // An idle partition is not fetched again when its follower is unfenced.
         followers.lost(2);
         followers.fetched(&fetch(2, 100), 100, true);
+        assert!(followers.has_newcomer(5));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_successor_of_a_lone_leader_has_the_writes_that_have_not_waited_for_it() {
+        let rare = RarePartitionState { removing_replicas: [ME].into_iter().collect(), ..Default::default() };
+        let mut followers = Followers::new(ME, &PartitionState { rare: Some(Box::new(rare)), ..state(&[1]) }, LAG, 0);
+        followers.set_min_in_sync(2);
+        followers.appended(300, 1);
+
+        followers.fetched(&fetch(2, 5), 100, false);
+        followers.fetched(&fetch(2, 100), 200, false);
+        assert!(!followers.has_newcomer(5));
+        assert_eq!(followers.copied_end(300), 100, "later writes wait for it");
+
+        followers.fetched(&fetch(2, 200), 300, false);
         assert!(followers.has_newcomer(5));
     }
 

@@ -13,6 +13,7 @@ mod tests;
 mod unfinished_copy;
 
 use arc_swap::ArcSwap;
+use futures_util::future::join_all;
 use metrics::Gauge;
 use parking_lot::{Mutex, RwLock};
 use std::collections::HashMap;
@@ -382,11 +383,8 @@ impl ReplicaManager {
     /// It takes as long as the slowest follower.
     pub async fn prepare_stop(&self) {
         self.pending_changes.is_stopping.store(true, Ordering::SeqCst);
-        let waits: Vec<_> = self.partitions().iter().map(|partition| partition.written_is_copied()).collect();
-        for wait in waits {
-            // Then another broker leads already.
-            let _ = wait.done().await;
-        }
+        // After an error, another broker leads already.
+        join_all(self.partitions().iter().map(|partition| partition.written_is_copied())).await;
     }
 
     fn without_old_leader(&self, image: &MetadataImage, state: &PartitionState) -> PartitionState {

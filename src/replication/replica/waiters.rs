@@ -62,6 +62,9 @@ impl OffsetWaiters {
             let _ = sender.send(Err((**error).clone()));
             return OffsetWait::Waiting(receiver);
         }
+        // Otherwise requests that have ended in another way pile up while the offset stands still.
+        while state.waiting.pop_front_if(|(_, sender)| sender.is_closed()).is_some() {}
+
         let at = match state.waiting.back() {
             Some((last, _)) if *last > offset => state.waiting.partition_point(|(waiting, _)| *waiting <= offset),
             _ => state.waiting.len(),

@@ -17,8 +17,8 @@ use crate::types::TopicIdPartition;
 /// What becomes of a decision if a leader does not drain in time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Undrained {
-    /// A person has asked, perhaps because that leader is sick.
-    Depose,
+    /// It waits until the caller gives up. A sick leader is fenced meanwhile, and a sick follower leaves the ISR.
+    Wait,
     /// Nothing of the decision happens.
     Fail,
     /// Only the elections of other partitions happen. The decision must have no other records.
@@ -29,7 +29,7 @@ impl Undrained {
     /// Healthy leaders need a few milliseconds. Whoever can try again must not hold up other work for long.
     fn patience(self) -> Duration {
         match self {
-            Self::Depose => Duration::from_secs(3),
+            Self::Wait => Duration::from_secs(3),
             Self::Fail | Self::Skip => Duration::from_millis(500),
         }
     }
@@ -78,7 +78,7 @@ impl Drains {
         let began = Instant::now();
         let deadline = began + undrained.patience();
         let mut reports = self.reports.subscribe();
-        // An older report proves nothing: with too few in-sync replicas, `acks=1` has not waited since.
+        // An older report proves nothing: a replica that has joined a small ISR since may lack acknowledged writes.
         let has_drained = move |reports: &Reports, leader: &PartitionLeader| reports.get(leader) >= Some(&began);
 
         // While some leaders drain, further partitions can become ready for an election.
@@ -94,7 +94,8 @@ impl Drains {
                 Step::Decided(reply) => return Ok(reply),
                 Step::Announced(leaders) => {
                     let has_all = |reports: &Reports| leaders.iter().all(|leader| has_drained(reports, leader));
-                    let _ = timeout_at(deadline, reports.wait_for(has_all)).await;
+                    let until = if overdue.is_some() { Instant::now() + undrained.patience() } else { deadline };
+                    let _ = timeout_at(until, reports.wait_for(has_all)).await;
                 }
                 Step::GivenUp => {
                     return Err(ClusterError::TimedOut { what: "leaders to hand over their newest records".into() });
@@ -117,18 +118,22 @@ fn next_step<T>(
         return Decision { records, reply: Step::Decided(reply) };
     }
 
+    if overdue == Some(Undrained::Wait) {
+        let (id, _) = leaders[0];
+        tracing::warn!(
+            partitions = leaders.len(),
+            first_topic = image.topic_name(&id.topic_id).map_or("", |name| &**name),
+            first_partition = id.partition,
+            "an election waits until the in-sync replicas have the leaders' newest records. If a broker is sick, stop it"
+        );
+    }
+
     match overdue {
-        None => Decision {
+        // Announced again, because a report can get lost.
+        None | Some(Undrained::Wait) => Decision {
             records: vec![Record::ElectionsAnnounced { leaders: leaders.clone() }],
             reply: Step::Announced(leaders),
         },
-        Some(Undrained::Depose) => {
-            tracing::warn!(
-                partitions = leaders.len(),
-                "leaders are replaced although they have not handed over their newest records. Writes with acks=1 can be lost"
-            );
-            Decision { records, reply: Step::Decided(reply) }
-        }
         Some(Undrained::Fail) => Decision::unchanged(Step::GivenUp),
         Some(Undrained::Skip) => {
             records.retain(|record| undrained(record).is_none());
@@ -145,7 +150,7 @@ fn deposed_by(image: &MetadataImage, record: &Record) -> Option<PartitionLeader>
 }
 
 impl Cluster {
-    /// As [`Self::propose`], for what a person has asked for and may depose leaders.
+    /// As [`Self::propose`], for what a person has asked for and may depose leaders. The caller sets the time limit.
     ///
     /// # Errors
     /// As there.
@@ -160,7 +165,7 @@ impl Cluster {
         };
 
         let noting = move |image: &MetadataImage| decide(image).noting_change();
-        let (reply, has_changed) = voter.drains.propose(Undrained::Depose, noting).await?;
+        let (reply, has_changed) = voter.drains.propose(Undrained::Wait, noting).await?;
         if !has_changed {
             voter.confirm_leadership().await?;
         }
@@ -212,12 +217,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_person_deposes_a_leader_that_has_not_drained() {
+    fn nobody_deposes_a_leader_that_has_not_drained() {
         let leaders = vec![(TopicIdPartition { topic_id: TOPIC, partition: 1 }, 0)];
-        assert_eq!(written(DRAINS_SINCE, None), [Record::ElectionsAnnounced { leaders }]);
+        let announcement = [Record::ElectionsAnnounced { leaders }];
+        assert_eq!(written(DRAINS_SINCE, None), announcement);
+        assert_eq!(written(DRAINS_SINCE, Some(Undrained::Wait)), announcement);
         assert_eq!(written(DRAINS_SINCE, Some(Undrained::Fail)), []);
         assert_eq!(written(DRAINS_SINCE, Some(Undrained::Skip)), [election(0)]);
-        assert_eq!(written(DRAINS_SINCE, Some(Undrained::Depose)), [election(0), election(1)]);
     }
 
     #[test]

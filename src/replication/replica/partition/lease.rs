@@ -5,15 +5,18 @@
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::{Leadership, Partition, ReplicaError};
+use super::{Partition, ReplicaError};
 use crate::log::partition_log::Appended;
 use crate::replica::waiters::OffsetWait;
 use crate::types::LeaderEpoch;
 
 /// How often a waiting write looks whether it still needs the followers.
 const DOUBT_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How often a leader that drains looks at its followers, for the case that the high watermark stands still.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Partition {
     /// What an `acks=1` write still waits for after it is written. Ask just before the answer: the process or the disk
@@ -46,27 +49,36 @@ impl Partition {
         let hands_over = self.is_leaving.load(Ordering::Acquire)
             || self.drains_in.load(Ordering::SeqCst) == leadership.leader_epoch
             || self.pending_changes.is_stopping.load(Ordering::SeqCst);
-        Ok(self.may_have_successor() || (hands_over && self.can_commit(&leadership)))
+        drop(leadership);
+        Ok(self.may_have_successor() || (hands_over && !self.is_copied(end_offset)))
     }
 
-    fn can_commit(&self, leadership: &Leadership) -> bool {
-        leadership.in_sync >= self.min_in_sync().min(leadership.replicas)
+    /// The high watermark does not tell: with too few in-sync replicas it stands still.
+    fn is_copied(&self, end_offset: i64) -> bool {
+        let followers = self.progress.followers.lock();
+        followers.as_ref().is_some_and(|followers| followers.copied_end(end_offset) == end_offset)
     }
 
     /// Ends when the in-sync followers have all that this leader has written. At once if it has no such followers.
-    pub(in crate::replica) fn written_is_copied(&self) -> OffsetWait {
-        let leadership = self.leadership();
-        let has_followers = leadership.leader == self.broker_id && leadership.in_sync > 1;
-        match has_followers && self.can_commit(&leadership) {
-            true => self.progress.committed.wait_for(self.log.end_offset()),
-            false => OffsetWait::Passed,
+    pub(in crate::replica) async fn written_is_copied(&self) -> Result<(), ReplicaError> {
+        let end_offset = self.log.end_offset();
+        let has_followers = || {
+            let leadership = self.leadership();
+            leadership.leader == self.broker_id && leadership.in_sync > 1
+        };
+
+        while has_followers() && !self.is_copied(end_offset) {
+            if let Ok(ended) = timeout(DRAIN_INTERVAL, self.progress.committed.wait_for(end_offset).done()).await {
+                return ended;
+            }
         }
+        Ok(())
     }
 
     /// From now on, `acks=1` waits for the in-sync replicas in this leader epoch. The wait is for the earlier writes.
-    pub(in crate::replica) fn drain(&self, leader_epoch: LeaderEpoch) -> OffsetWait {
+    pub(in crate::replica) async fn drain(&self, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
         self.drains_in.fetch_max(leader_epoch, Ordering::SeqCst);
-        self.written_is_copied()
+        self.written_is_copied().await
     }
 
     /// The other end of the wait from [`Self::confirm_written`]. With too few in-sync replicas, nothing is committed.
@@ -205,7 +217,7 @@ mod tests {
     async fn a_leader_that_drains_needs_the_followers_until_its_epoch_ends() {
         let leader = Leader::new(3);
         let before = leader.write().unwrap();
-        assert!(leader.1.drain(0).done().now_or_never().is_none());
+        assert!(leader.1.drain(0).now_or_never().is_none());
 
         let after = leader.write().unwrap();
         leader.followers_fetch(before + 1);
@@ -221,7 +233,7 @@ mod tests {
         let mut config = (*leader.1.config()).clone();
         config.min_insync_replicas = 2;
         leader.1.set_config(Arc::new(config));
-        drop(leader.1.drain(0));
+        leader.1.drain(0).now_or_never();
 
         let offset = leader.write().unwrap();
         let appended =
@@ -232,6 +244,26 @@ mod tests {
         leader.1.set_leadership(&led_by(ME, 0, 3, 1));
         advance(DOUBT_INTERVAL * 2).await;
         assert_eq!(waiting.now_or_never(), Some(Ok(())));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_drains_although_too_few_replicas_are_in_sync_to_commit() {
+        let leader = Leader::new(2);
+        let mut config = (*leader.1.config()).clone();
+        config.min_insync_replicas = 3;
+        leader.1.set_config(Arc::new(config));
+        let before = leader.write().unwrap();
+        let mut draining = Box::pin(leader.1.drain(0));
+        assert!(draining.as_mut().now_or_never().is_none());
+
+        let after = leader.write().unwrap();
+        leader.followers_fetch(before + 1);
+        advance(DRAIN_INTERVAL * 2).await;
+        assert_eq!(draining.now_or_never(), Some(Ok(())));
+        assert!(!leader.is_acknowledged(after));
+
+        leader.followers_fetch(after + 1);
+        assert!(leader.is_acknowledged(after));
     }
 
     #[tokio::test(start_paused = true)]
