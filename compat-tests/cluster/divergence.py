@@ -59,6 +59,8 @@ def test_a_restarted_leader_notices_that_a_backup_lacks_the_last_tombstone() -> 
         quorum, leader, restored = cluster.nodes.values()
         configs = ["cleanup.policy=compact", "delete.retention.ms=1", "min.cleanable.dirty.ratio=0", "segment.ms=1", "min.insync.replicas=2"]
         tool("configs", "--alter", "--broker", "2", "--add-config", "log.cleaner.min.compaction.lag.ms=3600000", node=leader)
+        # Without a value of its own, the follower would inherit the leader's.
+        tool("configs", "--alter", "--broker", "3", "--add-config", "log.cleaner.min.compaction.lag.ms=0", node=restored)
         old_ms = int(time.time() - 7200) * 1000
         create(quorum, "records", "2:3", *(f"--config={config}" for config in configs))
         producer = Producer({"bootstrap.servers": quorum.bootstrap, "log_level": 0})

@@ -1,7 +1,8 @@
-"""The properties of one broker lack the line by which the other keeps old records."""
+"""One broker lacks the setting by which another keeps old records, or finds the settings of a broker that has left."""
 
 import time
 
+import disk_policy
 import releases
 from confluent_kafka import Producer
 from load import flush
@@ -44,6 +45,10 @@ def until_deleted(node: Node, topic: str, count: int) -> None:
 
 def check_kept(added: Node) -> None:
     eventually("it warns", lambda: "Give all brokers the same retention" in added.log)
+    check_old_record_stays(added)
+
+
+def check_old_record_stays(added: Node) -> None:
     create(added, "history", "2:1")
     create(added, "short", "2", "--config", "retention.ms=1", "--config", "cleanup.policy=delete")
     write_old_record(added, "history")
@@ -102,6 +107,71 @@ def test_a_retention_is_inherited_before_the_upgrade_is_finalised() -> None:
         write_old_record(first, "short")
         until_deleted(added, "short", 4)
         assert start_offset(added, "history") == 0
+
+
+def configure(node: Node, settings: str) -> None:
+    tool("configs", "--alter", "--broker", node.node_id, "--add-config", settings, node=node)
+
+
+def settings_of(node: Node) -> str:
+    return tool("configs", "--describe", "--all", "--broker", node.node_id, node=node)
+
+
+def test_a_dynamic_retention_of_one_broker_is_inherited_until_a_person_deletes_it() -> None:
+    with Cluster(voters=1, outside=1, settings=QUICK) as cluster:
+        first, added = cluster.nodes.values()
+        configure(first, "log.retention.ms=-1")
+        check_old_record_stays(added)
+
+        tool("configs", "--alter", "--broker", 1, "--delete-config", "log.retention.ms", node=first)
+        until_deleted(added, "history", 1)
+
+
+def test_a_broker_with_a_budget_inherits_that_a_full_disk_refuses() -> None:
+    cluster = Cluster(voters=1, outside=1)
+    first, added = cluster.nodes.values()
+    first.settings["ottla.disk.full.policy"] = "refuse"
+    added.settings["ottla.disk.budget.bytes"] = 32 << 20
+    with cluster:
+        eventually("it inherits", lambda: " ottla.disk.full.policy=refuse " in settings_of(added))
+        create(added, "orders", "2")
+        disk_policy.write_until_refused(added, "orders", 0)
+        assert start_offset(added, "orders") == 0
+
+        configure(added, "ottla.disk.full.policy=delete")
+        eventually("the oldest records go", lambda: start_offset(added, "orders") > 0)
+
+
+def replace_broker(cluster: Cluster, node: Node) -> None:
+    assert node.stop() == 0
+    tool("cluster", "unregister", "--id", node.node_id, node=cluster.nodes[1])
+    node.empty()
+    cluster.restart(node)
+
+
+def test_the_short_retention_of_an_unregistered_broker_deletes_nothing_until_it_is_set_again() -> None:
+    # Longer than Kafka's default, but shorter than the properties, and than the record's age.
+    short = f"log.retention.ms={MONTH_MS // 2}"
+    with Cluster(voters=1, outside=1, settings=QUICK | {"log.retention.hours": -1}) as cluster:
+        added = cluster.nodes[2]
+        configure(added, f"{short},max.connections=777")
+        replace_broker(cluster, added)
+        check_old_record_stays(added)
+        assert " max.connections=777 " in settings_of(added)
+        assert "from before this broker's id was unregistered" in added.log
+
+        configure(added, short)
+        until_deleted(added, "history", 1)
+
+
+def test_the_long_retention_of_an_unregistered_broker_still_keeps_records() -> None:
+    with Cluster(voters=1, outside=1, settings=QUICK) as cluster:
+        first, added = cluster.nodes.values()
+        for node in (first, added):
+            configure(node, f"log.retention.ms={2 * MONTH_MS}")
+        tool("configs", "--alter", "--broker-defaults", "--add-config", "log.retention.ms=1000", node=first)
+        replace_broker(cluster, added)
+        check_old_record_stays(added)
 
 
 def test_a_new_cluster_takes_min_insync_replicas_from_its_brokers() -> None:

@@ -22,6 +22,7 @@ mod health_checks;
 mod http;
 mod inherited_retention;
 pub mod last_run;
+mod leftover_retention;
 mod logging;
 mod lost_tails;
 mod membership;

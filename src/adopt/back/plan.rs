@@ -134,6 +134,7 @@ impl Plan {
 
     fn carry_retention(&mut self, retention: &Retention, is_alone: bool) {
         self.obstacles.extend(retention.objection_to_policies(&self.image));
+        self.obstacles.extend(super::retention::objections_to_leftovers(&self.image));
         if self.layout.has_our_metadata {
             self.notes.extend(retention.store(&mut self.metadata));
         }

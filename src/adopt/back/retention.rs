@@ -4,9 +4,10 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use crate::cluster::{ConfigResource, MetadataImage, static_retention};
-use crate::config::BrokerConfig;
+use crate::cluster::metadata::leftover_settings;
+use crate::cluster::{ConfigResource, MetadataImage, ResourceKind, static_retention};
 use crate::config::topic::{TopicConfig, broker_synonyms};
+use crate::config::{BrokerConfig, Origin, disk_full};
 use crate::folder::Folder;
 use crate::metadata::Metadata;
 use crate::types::BrokerId;
@@ -69,7 +70,53 @@ fn read_note(folder: &Folder) -> Result<Option<Note>, AdoptError> {
 
 /// What a broker notes in the metadata.
 pub fn retention_text(config: &BrokerConfig) -> Option<String> {
-    serde_json::to_string(&static_values(config).ok()?).ok().filter(|_| config.is_broker())
+    let mut values = static_values(config).ok()?;
+
+    // Ottla sets the policy for a node that joins. That is about its own disk, and must not change the whole cluster.
+    let settings = config.static_settings();
+    let is_chosen = settings.origin(disk_full::POLICY) != Some(Origin::Ottla);
+    if let Some(policy) = settings.get(disk_full::POLICY).filter(|_| is_chosen) {
+        values.insert(disk_full::POLICY.to_owned(), policy.trim().to_owned());
+    }
+    serde_json::to_string(&values).ok().filter(|_| config.is_broker())
+}
+
+/// Each broker's own dynamic settings, with the keys of [`retention_text`]. Also those of unregistered brokers.
+pub fn dynamic_retention(image: &MetadataImage) -> impl Iterator<Item = (BrokerId, BTreeMap<String, String>)> {
+    image.config_resources().filter(|(owner, _)| owner.kind == ResourceKind::Broker).filter_map(|(owner, configs)| {
+        let value = |key: &str| Some((key.to_owned(), configs.get(broker_key(key))?.trim().to_owned()));
+        Some((owner.name.parse().ok()?, KEYS.into_iter().chain([disk_full::POLICY]).filter_map(value).collect()))
+    })
+}
+
+/// Reads a broker's note. Kafka does not know the keys that are left out.
+fn noted_values(text: &str) -> Result<Values, AdoptError> {
+    let mut values: Values = serde_json::from_str(text).map_err(failed)?;
+    values.retain(|key, _| KEYS.contains(&key.as_str()));
+    Ok(values)
+}
+
+/// Those of a broker's dynamic settings that other brokers inherit, and that Kafka knows.
+fn inheritable(mut values: Values) -> Values {
+    values.retain(|key, value| {
+        let is_longer = YIELDING_DEFAULTS.iter().any(|(name, default)| name == key && keeps_less(key, default, value));
+        is_longer || (key == POLICY && !value.contains("delete"))
+    });
+    values
+}
+
+/// Kafka would use the settings of an unregistered broker also where they delete more.
+pub(super) fn objections_to_leftovers(image: &MetadataImage) -> Vec<String> {
+    let mut found = Vec::new();
+    for id in image.brokers().map(|broker| broker.id) {
+        let may_delete = |(name, value): &(&str, &str)| is_retention_key(name) && value.trim() != "-1";
+        found.extend(leftover_settings::of(image, id).filter(may_delete).map(|(name, value)| {
+            format!(
+                "broker {id} has {name}={value} from before its id was unregistered. Ottla deletes nothing by it, but Kafka would. Set the value that you want: `ottla configs --alter --broker {id} --add-config {name}=VALUE`"
+            )
+        }));
+    }
+    found
 }
 
 fn broker_key(key: &str) -> &'static str {
@@ -99,7 +146,7 @@ impl Retention {
         let mut ours = BTreeMap::new();
         for broker in image.brokers().filter(|_| static_retention::are_current(image)) {
             if let Some(text) = static_retention::noted(image, broker.id) {
-                ours.insert(broker.id, serde_json::from_str::<Values>(text).map_err(failed)?);
+                ours.insert(broker.id, noted_values(text)?);
             }
         }
 
@@ -116,7 +163,9 @@ impl Retention {
 
         // Brokers inherit also before an upgrade is finalised.
         let of_others = static_retention::of_others(image, node_id);
-        let others = of_others.map(serde_json::from_str).collect::<Result<_, _>>().map_err(failed)?;
+        let mut others = of_others.map(noted_values).collect::<Result<Vec<_>, _>>()?;
+        // Also this broker's own: the others inherit them, and this node may write Kafka's metadata for all.
+        others.extend(dynamic_retention(image).map(|(_, values)| inheritable(values)));
         Ok(Self { node_id, ours, kafkas, others, is_shared })
     }
 
@@ -257,6 +306,13 @@ mod tests {
         assert!(objects("604800000", "-1"));
         assert!(!objects("604800000", "1000"));
         assert!(!objects("1000", "-1"));
+    }
+
+    #[test]
+    fn kafka_gets_only_inherited_values_that_it_knows() {
+        let text = r#"{"ottla.disk.full.policy": "refuse", "retention.ms": "-1", "delete.retention.ms": "9"}"#;
+        assert_eq!(Vec::from_iter(noted_values(text).unwrap().keys()), ["delete.retention.ms", "retention.ms"]);
+        assert_eq!(Vec::from_iter(inheritable(serde_json::from_str(text).unwrap()).keys()), ["retention.ms"]);
     }
 
     #[test]

@@ -13,11 +13,11 @@ use tracing::{error, warn};
 use uuid::Uuid;
 
 use super::channel_security::{self, ChannelSecurity};
-use super::{coordinators, inherited_retention, started};
+use super::{coordinators, inherited_retention, leftover_retention, started};
 use crate::api::Broker;
-use crate::cluster::metadata::once_compacted;
 use crate::cluster::metadata::quota::{QuotaEntity, QuotaKey};
 use crate::cluster::metadata::record::ResourceKind;
+use crate::cluster::metadata::{leftover_settings, once_compacted};
 use crate::cluster::{ConfigResource, Delta, MetadataImage, Publication, Subscription, static_retention};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::group::config::GroupConfig;
@@ -101,11 +101,11 @@ impl Follower {
         }
 
         if settings.is_empty() {
-            warn!("no other broker's properties keep records longer any more, so this broker's own retention applies");
+            warn!("no other broker's settings keep records longer any more, so this broker's own retention applies");
         } else {
             warn!(
                 ?settings,
-                "other brokers' properties keep records longer than this broker's defaults. It uses these settings, also after those brokers have left, unless you set others with `ottla configs`. Give all brokers the same retention"
+                "other brokers' settings keep records longer than this broker's defaults. It uses these settings, also after those brokers have left, unless you set others with `ottla configs`. Give all brokers the same retention"
             );
         }
         self.inherited = settings;
@@ -113,9 +113,10 @@ impl Follower {
     }
 
     fn follow(&mut self, Publication { image, mut delta }: Publication) {
-        if static_retention::have_changed(&delta)
-            && (self.inherit_retention(&image) || once_compacted::has_default(&image))
-        {
+        let has_new_notes = static_retention::have_changed(&delta);
+        let inherits_anew = (has_new_notes || changes_brokers(&delta)) && self.inherit_retention(&image);
+        let may_have_compacted = has_new_notes && once_compacted::has_default(&image);
+        if inherits_anew || may_have_compacted || leftover_settings::have_changed(&delta) {
             Arc::make_mut(&mut delta).configs.insert(ConfigResource::all_brokers());
         }
 
@@ -209,7 +210,9 @@ fn changes_brokers(delta: &Delta) -> bool {
 fn follow_configuration(broker: &Broker, image: &MetadataImage, inherited: &inherited_retention::Settings) {
     let mut all = inherited.clone();
     all.extend(overrides(image, &ConfigResource::all_brokers()));
-    let own = overrides(image, &ConfigResource::broker(broker.id));
+    let mut own = overrides(image, &ConfigResource::broker(broker.id));
+    leftover_retention::make_harmless(&broker.config(), image, &all, &mut own);
+
     match broker.config().with_fitting_dynamic(&all, &own) {
         Ok((config, left_out)) => {
             for (key, error) in left_out {

@@ -1,4 +1,5 @@
-//! A broker with Kafka's default retention takes a longer one from the properties of the other brokers.
+//! A broker with Kafka's default retention takes a longer one from the properties or the dynamic settings of the other
+//! brokers. One without `ottla.disk.full.policy` takes their `refuse`.
 //!
 //! People forget such a setting when they add a broker. It would then delete old records of each partition that it gets,
 //! and the other replicas would follow its log start.
@@ -7,10 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::adopt::back::retention_text;
+use crate::adopt::back::{dynamic_retention, retention_text};
 use crate::api::Broker;
 use crate::cluster::{MetadataImage, static_retention};
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, disk_full};
 
 /// Seven days. The properties in Kafka's images name it, so it counts as not set.
 const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3600 * 1000;
@@ -23,31 +24,42 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 pub(super) type Settings = BTreeMap<String, String>;
 
-/// What a broker's properties say about topics without settings of their own.
+/// What a broker's properties, or its dynamic settings, say about topics without settings of their own.
 struct Defaults {
     /// `i64::MAX`: for ever.
     retention_ms: i64,
     policy: String,
     /// Those of [`COMPACTION_TIMES`] that are not Kafka's default, by the broker's key.
     compaction_ms: BTreeMap<&'static str, i64>,
+    /// `ottla.disk.full.policy`, if a person has set it.
+    when_full: Option<String>,
 }
 
 impl Defaults {
     fn parse(text: &str) -> Option<Self> {
-        let mut values: Settings = serde_json::from_str(text).ok()?;
-        let given_ms: i64 = values.get("retention.ms")?.parse().ok()?;
+        serde_json::from_str(text).ok().map(Self::new)
+    }
+
+    /// `values` have the keys of topics. A missing one has Kafka's default.
+    fn new(mut values: Settings) -> Self {
+        let given_ms = values.get("retention.ms").and_then(|ms| ms.parse().ok()).unwrap_or(DEFAULT_RETENTION_MS);
         let retention_ms = if given_ms < 0 { i64::MAX } else { given_ms };
         let changed = |(topic_key, key, default_ms): (&str, &'static str, i64)| {
             Some((key, values.get(topic_key)?.parse().ok().filter(|ms| *ms != default_ms)?))
         };
         let compaction_ms = COMPACTION_TIMES.into_iter().filter_map(changed).collect();
-        Some(Self { retention_ms, compaction_ms, policy: values.remove("cleanup.policy")? })
+        let policy = values.remove("cleanup.policy").unwrap_or_else(|| "delete".to_owned());
+        Self { retention_ms, policy, compaction_ms, when_full: values.remove(disk_full::POLICY) }
     }
 
     fn keeps_more_than_kafkas(&self) -> bool {
         let compacts_later =
             COMPACTION_TIMES.iter().any(|(_, key, default_ms)| self.compaction_ms.get(key) > Some(default_ms));
-        self.retention_ms > DEFAULT_RETENTION_MS || !self.deletes() || compacts_later
+        self.retention_ms > DEFAULT_RETENTION_MS || !self.deletes() || compacts_later || self.refuses_when_full()
+    }
+
+    fn refuses_when_full(&self) -> bool {
+        self.when_full.as_deref() == Some("refuse")
     }
 
     fn deletes(&self) -> bool {
@@ -73,13 +85,19 @@ impl Defaults {
         if self.policy == "delete" && !others.iter().all(Self::deletes) {
             settings.insert("log.cleanup.policy".into(), String::new());
         }
+
+        if self.when_full.is_none() && others.iter().any(Self::refuses_when_full) {
+            settings.insert(disk_full::POLICY.into(), "refuse".into());
+        }
         settings
     }
 }
 
 /// They count more than this broker's properties, and less than each dynamic setting.
 pub(super) fn settings(config: &BrokerConfig, image: &MetadataImage) -> Settings {
-    let others: Vec<_> = static_retention::of_others(image, config.node_id).filter_map(Defaults::parse).collect();
+    let of_properties = static_retention::of_others(image, config.node_id).filter_map(Defaults::parse);
+    let dynamic = dynamic_retention(image).filter(|(id, _)| *id != config.node_id);
+    let others: Vec<_> = of_properties.chain(dynamic.map(|(_, values)| Defaults::new(values))).collect();
     if others.is_empty() {
         return Settings::new();
     }
@@ -112,6 +130,10 @@ pub(super) async fn publish(broker: &Broker) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::metadata::apply::apply;
+    use crate::cluster::metadata::record::Record;
+    use crate::cluster::{ConfigResource, Delta};
+    use crate::config::Origin;
 
     fn defaults(settings: &[&str]) -> Defaults {
         let mut all = crate::config::Settings::default();
@@ -132,10 +154,46 @@ mod tests {
             (&[], "log.cleanup.policy=compact", "log.cleanup.policy="),
             (&[], "log.cleanup.policy=compact,delete", ""),
             (&["log.cleanup.policy=compact"], "log.cleanup.policy=compact", ""),
+            (&[], "ottla.disk.full.policy=refuse", "ottla.disk.full.policy=refuse"),
+            (&["ottla.disk.full.policy=delete"], "ottla.disk.full.policy=refuse", ""),
+            (&[], "ottla.disk.full.policy=delete", ""),
         ] {
             let inherited = defaults(own).inherit(&[defaults(&[]), defaults(&[other])]);
             let inherited: Vec<_> = inherited.iter().map(|(key, value)| format!("{key}={value}")).collect();
             assert_eq!(inherited.join(" "), expected, "{own:?} beside {other}");
         }
+    }
+
+    #[test]
+    fn a_dynamic_setting_of_another_broker_is_inherited_if_it_keeps_more() {
+        let config = BrokerConfig::new(crate::config::Settings::default()).unwrap();
+        let other = config.node_id + 1;
+        for (id, key, value, expected) in [
+            (other, "log.retention.ms", " -1", Some("-1")),
+            (other, "log.retention.ms", "1000", None),
+            (other, "log.retention.ms", "soon", None),
+            (other, "log.cleaner.min.compaction.lag.ms", "9", Some("9")),
+            (other, "log.cleanup.policy", "compact", Some("")),
+            (other, disk_full::POLICY, "refuse", Some("refuse")),
+            (other, disk_full::POLICY, "delete", None),
+            (config.node_id, "log.retention.ms", "-1", None),
+        ] {
+            let resource = ConfigResource::broker(id);
+            let record = Record::ConfigChanged { resource, key: key.into(), value: Some(value.into()) };
+            let mut image = MetadataImage::default();
+            apply(&mut image, &[record], &mut Delta::default()).unwrap();
+
+            let expected = Settings::from_iter(expected.map(|value| (key.to_owned(), value.to_owned())));
+            assert_eq!(settings(&config, &image), expected, "{key}={value} of broker {id}");
+        }
+    }
+
+    #[test]
+    fn the_policy_that_ottla_gives_a_joining_node_is_not_inherited() {
+        let mut joining = crate::config::Settings::default();
+        joining.set(disk_full::POLICY, "refuse", Origin::Ottla);
+
+        let noted = retention_text(&BrokerConfig::new(joining).unwrap()).unwrap();
+        assert!(!Defaults::parse(&noted).unwrap().refuses_when_full());
     }
 }

@@ -8,6 +8,7 @@ use crate::cluster::metadata::balance::NodeMark;
 use crate::cluster::metadata::format::FEATURE;
 use crate::cluster::metadata::format::TOO_OLD;
 use crate::cluster::metadata::image::MetadataImage;
+use crate::cluster::metadata::leftover_settings;
 use crate::cluster::metadata::record::{BrokerState, BrokerStatus, PartitionState, Record, Replicas};
 use crate::types::BrokerId;
 
@@ -85,6 +86,7 @@ pub fn admit(image: &MetadataImage, broker: &BrokerState, newcomer: Newcomer) ->
     let registered = BrokerState { epoch, fenced: true, in_controlled_shutdown: false, ..broker.clone() };
     records.push(Record::BrokerRegistered(registered));
     records.extend(adopted_brokers::end_wait(image, id));
+    records.extend(leftover_settings::follow_registration(image, id));
     if is_forgotten && newcomer.may_lack_records {
         // It was unregistered or is just adopted, and partitions may name it.
         records.extend(note_as_last_leader(image, id));

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use super::{ApiError, ConfigRules, Decision};
 use crate::cluster::metadata::change::MIN_IN_SYNC;
 use crate::cluster::metadata::image::{Configs, MetadataImage};
-use crate::cluster::metadata::once_compacted;
 use crate::cluster::metadata::record::{ConfigResource, Record, ResourceKind};
+use crate::cluster::metadata::{leftover_settings, once_compacted};
 use crate::types::topic_name::validate_topic_name;
 
 /// Kafka's maximum length of a value, in UTF-16 units.
@@ -153,6 +153,8 @@ fn collect<C>(
     }
     let noted: Vec<Record> = records.iter().filter_map(|record| once_compacted::follow(image, record)).collect();
     records.extend(noted);
+    let unmarked: Vec<Record> = records.iter().filter_map(|record| leftover_settings::follow(image, record)).collect();
+    records.extend(unmarked);
     records.extend(super::raised_minimums::follow(image, &records));
     records.extend(super::archives::fence_clearing(image, &records));
     if image.keeps_elr() {

@@ -11,6 +11,7 @@ pub(super) mod departed;
 pub(super) mod fence;
 pub mod format;
 pub mod image;
+pub mod leftover_settings;
 pub mod lineage;
 pub mod lost_tails;
 pub mod members;
