@@ -109,12 +109,12 @@ def elect_a_follower_that_hangs(hang_s: float, replicas: str, min_in_sync: int) 
     with Cluster(voters=1, outside=3, settings=settings) as cluster:
         controller, _, follower, away = cluster.nodes.values()
         create(controller, "records", replicas, "--config", f"min.insync.replicas={min_in_sync}")
+        move(controller, [3, *(int(broker) for broker in replicas.split(":") if broker != "3")])
         assert away.stop() == 0
         until_in_sync(cluster, 2, "records")
         writer = Writer(controller)
         writer.write(10)
 
-        move(controller, [3, *(int(broker) for broker in replicas.split(":") if broker != "3")])
         pause(follower)
         writer.write(50, padding_bytes=100_000)
         wake = threading.Timer(hang_s, resume, [follower])
