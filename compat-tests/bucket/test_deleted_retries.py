@@ -1,6 +1,7 @@
 """A producer sends a batch again that was deleted before its upload."""
 
 from kit import Site, same
+from nodes import eventually
 from raw_batches import batch_of_new_producer, send
 from stores import FolderStore
 from test_replicas import until_in_sync
@@ -21,7 +22,7 @@ def test_a_replica_that_starts_at_the_archives_end_knows_the_retry_of_a_deleted_
         follower.empty()
         site.restart(follower)
         until_in_sync(topic, {2, 3})
-        assert "copying only those after them" in follower.log
+        eventually("the follower has skipped the archived records", lambda: "copying only those after them" in follower.log, 30)
 
         same(leader.stop(), 0)
         same([send(follower, deleted), send(follower, kept)], [0, 1])

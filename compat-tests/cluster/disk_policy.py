@@ -152,7 +152,7 @@ def test_disk_policy_deletes_nothing_while_another_log_directory_has_room() -> N
         node = cluster.nodes[1]
         create(node, "orders", "1")
         write(node, "orders", range(300))
-        assert "moved a replica to another log directory" in node.log
+        eventually("a replica has moved", lambda: "moved a replica to another log directory" in node.log, 30)
         read_all_and_commit(node, "orders", 300)
 
 

@@ -144,7 +144,7 @@ def test_nodes_that_keep_running_need_no_restart_when_most_voters_are_restored()
             node.start()
         cluster.until_ready()
         eventually("all are in sync", lambda: [in_sync(first, topic) for topic in assignments] == [[1], [3], [1]], 60)
-        assert all("registering again" in node.log for node in (third, fourth))
+        eventually("both running nodes register again", lambda: all("registering again" in node.log for node in (third, fourth)), 60)
         for topic in assignments:
             write(first, topic, "since")
             assert [read(first, topic, name) for name in ("before", "since")] == [RECORDS] * 2

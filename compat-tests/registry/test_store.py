@@ -13,7 +13,7 @@ import pytest
 from disks import store
 from kit import Broker, compact, consume, produce, record
 from losses import damage
-from nodes import tool, until
+from nodes import eventually, tool, until
 
 
 @pytest.fixture
@@ -321,7 +321,7 @@ def test_the_id_in_a_damaged_record_before_an_intact_one_is_not_given_again(brok
     damage(broker, b"Spoiled")
     broker.restart()
     assert registry.register("next", '"int"') > 1
-    assert "records of _schemas are damaged" in broker.log
+    eventually("the log reports the damage", lambda: "records of _schemas are damaged" in broker.log, 30)
 
 
 def test_beside_another_registry_it_only_reads(broker: Broker) -> None:

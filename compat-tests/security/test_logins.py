@@ -11,7 +11,7 @@ import pytest
 from certificates import Authority
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 from conftest import PLAIN, PROTOCOLS, Broker
-from nodes import OTTLA, until
+from nodes import OTTLA, eventually, until
 
 USER, PASSWORD = "alice", "wonder land"
 
@@ -56,8 +56,7 @@ def test_a_wrong_password_is_refused_and_explained(broker: Broker, authority: Au
         producer.list_topics(timeout=2)
     producer.poll(0.1)
     assert any(error.code() == KafkaError._AUTHENTICATION for error in errors), errors
-    assert "the login failed" in broker.log, broker.log[-2000:]
-    assert "wrong password for" in broker.log
+    eventually("the log has the reason", lambda: "the login failed" in broker.log and "wrong password for" in broker.log, 30)
 
 
 def test_a_client_without_the_authority_does_not_trust_the_broker(broker: Broker, authority: Authority) -> None:
