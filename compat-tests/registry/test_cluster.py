@@ -10,6 +10,8 @@ from kit import Registry, Retrying, record
 from nodes import Cluster, Node, eventually, pause, resume, tool, until
 
 SETTINGS = {"offsets.topic.num.partitions": "6", "group.initial.rebalance.delay.ms": "0"}
+# A paused replica stays in sync.
+PATIENT = {"broker.session.timeout.ms": "120000", "replica.lag.time.max.ms": "120000"}
 
 
 def leader_with(cluster: Cluster, in_sync: int) -> Node:
@@ -137,3 +139,37 @@ def test_without_a_leader_no_node_guesses_between_two_schemas_of_one_id() -> Non
         # For all that this node knows, the leader has given that id to :.shop:copies-value too.
         assert Registry(port).error("GET", f"/schemas/ids/{ambiguous}?subject=copies-value") in (50003, 50004)
         assert Registry(port).get(f"/schemas/ids/{unique}?subject=copies-value") == {"schema": record("B")}
+
+
+def with_paused_replica(cluster: Cluster) -> None:
+    """Node 2 leads _schemas, which has the subjects a and b. It commits nothing more until node 4 resumes."""
+    tool("topics", "--create", "--topic", "_schemas", "--replica-assignment", "2:3:4", "--config", "min.insync.replicas=2", node=cluster.nodes[1])
+    assert leader_with(cluster, 3) is cluster.nodes[2]
+    for node, subject in itertools.product(cluster.nodes.values(), "ab"):
+        Retrying(node.port).register(subject, '"int"')
+    pause(cluster.nodes[4])
+
+
+def begin_deletion(cluster: Cluster, pool: concurrent.futures.Executor) -> concurrent.futures.Future:
+    """Asks node 1 to delete the subject a. Returns when node 3 has the record."""
+
+    def sizes() -> list[str]:
+        return re.findall(r'"size":(\d+)', tool("log-dirs", "--describe", "--broker-list", 3, "--topic-list", "_schemas", node=cluster.nodes[3]))
+
+    before = sizes()
+    deletion = pool.submit(Registry(cluster.nodes[1].port).ask, "DELETE", "/subjects/a")
+    until("node 3 has the deletion", lambda: sizes() != before)
+    return deletion
+
+
+def test_a_deletion_that_survives_its_leader_is_not_repeated() -> None:
+    with Cluster(voters=1, outside=3, settings=SETTINGS | PATIENT) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
+        with_paused_replica(cluster)
+        deletion = begin_deletion(cluster, pool)
+        cluster.nodes[2].kill()
+        resume(cluster.nodes[4])
+
+        # A second attempt would find the subject deleted, or delete what was registered since.
+        status, answer = deletion.result()
+        assert status == 500 and "may still take effect" in answer["message"], answer
+        assert Retrying(cluster.nodes[1].port).get("/subjects") == ["b"]

@@ -61,6 +61,10 @@ impl RegistryError {
         matches!(self.error_code, code::FORWARDING | code::NO_LEADER)
     }
 
+    pub(super) fn with_unknown_outcome(self) -> Self {
+        Self::new(self.error_code, format!("The change may still take effect. {}", self.message))
+    }
+
     pub fn leader_in_doubt() -> Self {
         Self::no_leader("it waits for the quorum to confirm that it still leads")
     }

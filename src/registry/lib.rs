@@ -242,6 +242,9 @@ impl SchemaRegistry {
         }
         loop {
             match self.change_at_leader(Arc::clone(&change), user.clone()).await {
+                Err(error) if error.is_retriable() && !change.is_repeatable() => {
+                    return Err(error.with_unknown_outcome());
+                }
                 Err(error) if error.is_retriable() && Instant::now() < deadline => sleep(RETRY_PAUSE).await,
                 Err(error) => return Err(error),
                 Ok(answer) => {

@@ -30,11 +30,11 @@ pub struct Offer {
     pub force: bool,
 }
 
-/// Nodes send these to the leader as JSON, so the names must stay. After a failover, a change may arrive twice.
+/// Nodes send these to the leader as JSON, so the names must stay.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Change {
     Register(Box<Offer>),
-    /// `version` is never "latest", which would mean another one at the second time.
+    /// `version` is never "latest", which may mean another one when the leader decides.
     DeleteVersion {
         subject: String,
         version: i32,
@@ -62,6 +62,20 @@ pub enum Change {
     DeleteMode {
         scope: String,
     },
+}
+
+impl Change {
+    /// Whether it may be sent again although the last leader may have stored it. A second deletion would remove what
+    /// others have added since, or report that there is nothing to delete.
+    pub(super) fn is_repeatable(&self) -> bool {
+        match self {
+            Self::Register(_) | Self::SetConfig { .. } | Self::SetMode { .. } | Self::DeleteContext { .. } => true,
+            Self::DeleteVersion { .. }
+            | Self::DeleteSubject { .. }
+            | Self::DeleteConfig { .. }
+            | Self::DeleteMode { .. } => false,
+        }
+    }
 }
 
 pub struct Decision {
