@@ -173,3 +173,17 @@ def test_a_deletion_that_survives_its_leader_is_not_repeated() -> None:
         status, answer = deletion.result()
         assert status == 500 and "may still take effect" in answer["message"], answer
         assert Retrying(cluster.nodes[1].port).get("/subjects") == ["b"]
+
+
+def test_a_schema_is_not_known_while_its_deletion_waits_for_a_replica() -> None:
+    with Cluster(voters=1, outside=3, settings=SETTINGS | PATIENT) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
+        with_paused_replica(cluster)
+        assert begin_deletion(cluster, pool).result()[1]["error_code"] == 50002
+
+        other, leader = (Registry(cluster.nodes[number].port) for number in (1, 2))
+        assert other.register("b", '"int"') == leader.register("b", '"int"')
+        assert list(pool.map(lambda registry: registry.refuses("a", '"int"'), (other, leader))) == [50002, 50002]
+
+        resume(cluster.nodes[4])
+        Retrying(other.port).register("a", '"int"')
+        assert Retrying(other.port).get("/subjects/a/versions") == [2]

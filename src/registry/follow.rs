@@ -52,7 +52,9 @@ impl SchemaRegistry {
     /// Within a second, if there is no leader or it does not answer. A little later if it is in doubt.
     pub async fn catch_up(&self) -> Result<()> {
         self.check_enabled()?;
-        let has_own_log = self.surely_led().is_ok_and(|led| led.ends_at(self.state.load().position));
+        let position = self.state.load().position;
+        let has_own_log =
+            self.surely_led().is_ok_and(|led| self.being_deleted(&led, position).is_none() && led.ends_at(position));
         if has_own_log && self.spare_partitions().is_empty() {
             return Ok(());
         }
@@ -159,6 +161,7 @@ impl SchemaRegistry {
                 }
             }
             state.position = chunk.next;
+            state.being_deleted = chunk.being_deleted;
             if chunk.is_last {
                 // Compaction removes a tombstone at once if a newer record has its key. So the schema that is in the way
                 // may be a deleted one.

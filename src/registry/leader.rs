@@ -36,6 +36,12 @@ pub struct Led {
     epoch: LeaderEpoch,
 }
 
+pub struct SoftDeletion {
+    subject: String,
+    /// Where its record goes.
+    position: Position,
+}
+
 impl Led {
     /// Whether a node at this position has all committed records.
     pub fn ends_at(&self, position: Position) -> bool {
@@ -74,10 +80,20 @@ impl SchemaRegistry {
         Ok(led)
     }
 
+    /// The subject of the soft deletion that this node has appended at the position. Call it before [`Led::ends_at`]:
+    /// in between, the deletion may commit and the next change may take its place here.
+    pub(super) fn being_deleted(&self, led: &Led, position: Position) -> Option<String> {
+        let subject = self.last_deletion.lock().as_ref().filter(|last| last.position == position)?.subject.clone();
+        let is_appended = led.partition.log().next_offset() > position.offset;
+        is_appended.then_some(subject)
+    }
+
     pub(super) async fn read_as_leader(&self, from: Position) -> Result<(Chunk, Bytes)> {
         let led = self.surely_led()?;
+        let being_deleted = self.being_deleted(&led, from);
         if led.ends_at(from) {
-            return Ok((Chunk { starts_over: false, next: from, is_last: true, lost_records: 0 }, Bytes::new()));
+            let chunk = Chunk { starts_over: false, next: from, is_last: true, lost_records: 0, being_deleted };
+            return Ok((chunk, Bytes::new()));
         }
         let topic_id = led.partition.id().topic_id;
         if from.topic_id == topic_id && from.leader_epoch > led.epoch {
@@ -102,7 +118,9 @@ impl SchemaRegistry {
         let lost_records = loaded.lost_below.map_or(0, |end_offset| end_offset - from_offset - intact_records());
         let lost_records = i32::try_from(lost_records.max(0)).unwrap_or(0);
         let next = Position { topic_id, offset, batch_epoch, leader_epoch: led.epoch };
-        Ok((Chunk { starts_over, next, is_last: loaded.next_offset.is_none(), lost_records }, batches))
+        let is_last = loaded.next_offset.is_none();
+        // The load has waited until all earlier records were committed.
+        Ok((Chunk { starts_over, next, is_last, lost_records, being_deleted: None }, batches))
     }
 
     /// May be dropped at any time: the next change waits for what this one has appended.
@@ -116,6 +134,7 @@ impl SchemaRegistry {
         led.partition.all_committed().await.map_err(RegistryError::no_leader)?;
         self.catch_up().await?;
         self.check_clock_again(&change).await;
+        let deleted_subject = change.soft_deleted_subject().map(str::to_owned);
         let decided = self.work(move |rules| {
             let decision = rules.decide(&change)?;
             Ok((ids::changed_by(&decision, rules.state), decision, rules.state.position))
@@ -144,6 +163,8 @@ impl SchemaRegistry {
         if !led.ends_at(position) || led.partition.log().next_offset() != position.offset {
             return Err(RegistryError::no_leader("another program writes to the topic"));
         }
+
+        *self.last_deletion.lock() = deleted_subject.map(|subject| SoftDeletion { subject, position });
         for bytes in batches {
             // Records with this id may outlast a power failure of all replicas, and nobody could read them.
             let batch = Batch { bytes, may_be_lost: false, must_sync: true, ends: None };

@@ -103,6 +103,8 @@ pub struct SchemaRegistry {
     parser: parser::Parser,
     /// Held for each change.
     writer: Mutex<Option<others::Search>>,
+    /// Set while the last change that this node has tried to append is a soft deletion.
+    last_deletion: parking_lot::Mutex<Option<leader::SoftDeletion>>,
     threads_for_requests: Arc<Semaphore>,
     /// Separate, so that no producer waits behind a slow comparison.
     threads_for_records: Arc<Semaphore>,
@@ -121,6 +123,7 @@ impl SchemaRegistry {
             rounds: follow::Rounds::default(),
             parser: parser::Parser::default(),
             writer: Mutex::default(),
+            last_deletion: parking_lot::Mutex::default(),
             threads_for_requests: Arc::new(Semaphore::new(THREADS)),
             threads_for_records: Arc::new(Semaphore::new(THREADS)),
         })

@@ -71,6 +71,9 @@ pub struct Chunk {
     pub is_last: bool,
     /// Records that are damaged on all replicas.
     pub lost_records: i32,
+    /// The subject of a soft deletion that follows `next` in the log, and is not committed. Older versions send none.
+    #[serde(default)]
+    pub being_deleted: Option<String>,
 }
 
 impl SchemaRegistry {

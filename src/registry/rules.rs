@@ -76,6 +76,14 @@ impl Change {
             | Self::DeleteMode { .. } => false,
         }
     }
+
+    pub(super) fn soft_deleted_subject(&self) -> Option<&str> {
+        match self {
+            Self::DeleteVersion { subject, permanent: false, .. }
+            | Self::DeleteSubject { subject, permanent: false } => Some(subject),
+            _ => None,
+        }
+    }
 }
 
 pub struct Decision {

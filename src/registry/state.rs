@@ -68,6 +68,8 @@ struct Context {
 #[derive(Clone, Default)]
 pub struct State {
     pub(super) position: Position,
+    /// See [`Self::is_being_deleted`].
+    pub(super) being_deleted: Option<String>,
     /// Sorted by number, and never empty.
     subjects: OrdMap<Arc<str>, Arc<Vec<Version>>>,
     contexts: OrdMap<Arc<str>, Context>,
@@ -84,6 +86,11 @@ pub struct State {
 }
 
 impl State {
+    /// Whether the leader had an uncommitted soft deletion in this subject when this state was read.
+    pub fn is_being_deleted(&self, subject: &str) -> bool {
+        self.being_deleted.as_deref() == Some(subject)
+    }
+
     fn all_versions(&self, subject: &str) -> &[Version] {
         self.subjects.get(subject).map_or(&[], |versions| versions.as_slice())
     }

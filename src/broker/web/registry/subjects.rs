@@ -92,10 +92,15 @@ fn looked_up_as_reference(call: &Call, rules: Rules<'_>) -> Option<Version> {
 
 pub async fn register(call: Arc<Call>) -> Answer {
     let caught_up = call.registry().catch_up().await;
-    let checked = call.work(|call, rules| {
+    let has_leader = caught_up.is_ok();
+    let checked = call.work(move |call, rules| {
         let offer = offer(call, rules.state, Operation::Write)?;
         call.body::<TagEdits>()?.check()?;
-        Ok((rules.registered(&offer).map(|version| (version.id, version.number)), offer))
+
+        // A deletion that has timed out can still commit. The leader decides after it.
+        let must_wait = has_leader && rules.state.is_being_deleted(&offer.subject);
+        let known = if must_wait { None } else { rules.registered(&offer) };
+        Ok((known.map(|version| (version.id, version.number)), offer))
     });
     let (known, offer) = checked.await?;
     let subject = offer.subject.clone();
