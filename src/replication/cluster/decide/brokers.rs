@@ -86,7 +86,6 @@ pub fn admit(image: &MetadataImage, broker: &BrokerState, newcomer: Newcomer) ->
     let registered = BrokerState { epoch, fenced: true, in_controlled_shutdown: false, ..broker.clone() };
     records.push(Record::BrokerRegistered(registered));
     records.extend(adopted_brokers::end_wait(image, id));
-    records.extend(leftover_settings::follow_registration(image, id));
     if is_forgotten && newcomer.may_lack_records {
         // It was unregistered or is just adopted, and partitions may name it.
         records.extend(note_as_last_leader(image, id));
@@ -156,7 +155,10 @@ pub fn fence_together(image: &MetadataImage, dead: &[(BrokerId, i64)]) -> Decisi
 pub fn unregister(image: &MetadataImage, id: BrokerId) -> Decision<Result<(), ApiError>> {
     let Some(broker) = image.broker(id) else {
         if let Some(record) = adopted_brokers::end_wait(image, id) {
-            return Decision { records: vec![record], reply: Ok(()) };
+            return Decision {
+                records: [vec![record], leftover_settings::unregister(image, id)].concat(),
+                reply: Ok(()),
+            };
         }
         let message = format!("Broker ID {id} is not currently registered");
         return Decision::unchanged(Err(ApiError::new(ResponseError::BrokerIdNotRegistered, message)));
@@ -164,6 +166,7 @@ pub fn unregister(image: &MetadataImage, id: BrokerId) -> Decision<Result<(), Ap
     let mut records = fence(image, id, broker.epoch).records;
     records.push(Record::BrokerUnregistered { id, epoch: broker.epoch });
     records.extend(crate::cluster::static_retention::unregister(image, id));
+    records.extend(leftover_settings::unregister(image, id));
     Decision { records, reply: Ok(()) }
 }
 

@@ -286,9 +286,7 @@ pub fn complete_removals(image: &MetadataImage, quorum: &QuorumView) -> Decision
         }
 
         if let Some(broker) = image.broker(id) {
-            decision.records.extend(brokers::fence(image, id, broker.epoch).records);
-            decision.records.push(Record::BrokerUnregistered { id, epoch: broker.epoch });
-            decision.records.extend(crate::cluster::static_retention::unregister(image, id));
+            decision.records.extend(brokers::unregister(image, broker.id).records);
         }
         decision.records.push(BalanceChange::Mark { id, mark: Some(NodeMark::Removed) }.into());
         decision.reply.push(id);

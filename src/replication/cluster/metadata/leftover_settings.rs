@@ -1,4 +1,4 @@
-//! The dynamic settings that a broker finds under its id when it registers anew, and that can delete records.
+//! The dynamic settings that an unregistered broker leaves under its id, and that can delete records.
 //!
 //! As in Kafka, all settings of an unregistered broker stay. Nobody chose them for the next broker with that id. But to
 //! remove them is no safer, because they may keep more than that broker's defaults. So they are only marked here, and
@@ -34,11 +34,8 @@ pub fn have_changed(delta: &Delta) -> bool {
     delta.configs.contains(&ConfigResource::topic(RESOURCE_NAME))
 }
 
-/// What must be committed when this broker registers. A restarted or adopted broker owns its settings.
-pub(crate) fn follow_registration(image: &MetadataImage, id: BrokerId) -> Vec<Record> {
-    if image.expects_broker(id) {
-        return Vec::new();
-    }
+/// What must be committed when this broker is unregistered.
+pub(crate) fn unregister(image: &MetadataImage, id: BrokerId) -> Vec<Record> {
     stored(image, id).map(|(name, value)| set_mark(id, name, Some(value))).collect()
 }
 
@@ -65,7 +62,6 @@ fn set_mark(id: BrokerId, name: &str, value: Option<&str>) -> Record {
 
 #[cfg(test)]
 mod tests {
-    use super::super::adopted_brokers;
     use super::super::apply::apply;
     use super::*;
     use crate::cluster::decide::brokers;
@@ -99,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_registration_after_an_unregistration_marks_settings_and_none_is_removed() {
+    fn only_an_unregistration_marks_settings_and_none_is_removed() {
         let mut image = with_settings();
         register(&mut image);
         assert_eq!(of(&image, 1).count(), 0, "a restart");
@@ -114,11 +110,9 @@ mod tests {
     }
 
     #[test]
-    fn an_adopted_broker_owns_its_settings() {
-        let mut image = with_settings();
-        let awaited = adopted_brokers::await_all(&image);
-        unregister(&mut image);
-        commit(&mut image, &awaited);
+    fn a_broker_owns_what_was_set_before_its_first_start() {
+        let mut image = MetadataImage::default();
+        commit(&mut image, &[set(RETENTION, "1000")]);
 
         register(&mut image);
         assert_eq!(of(&image, 1).count(), 0);
