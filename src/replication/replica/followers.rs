@@ -114,8 +114,10 @@ pub struct Followers {
     asked: Option<Vec<(BrokerId, i64)>>,
     /// The high watermark does not move while fewer replicas are in sync (KIP-966).
     min_in_sync: usize,
-    /// If a reassignment takes the leader's replica away: the end of the writes that may not have waited for its successor.
+    /// If another replica is about to lead: the end of the `acks=1` writes that may not have waited for it.
     leaving_from: Option<i64>,
+    /// Whether that is because of an election or a stop. Unlike a reassignment, nothing calls these off.
+    is_draining: bool,
     /// `replica.lag.time.max.ms`
     lag_time_max: Duration,
     /// Where the current leader epoch began. A follower must have come so far before it can be in sync.
@@ -141,6 +143,7 @@ impl Followers {
             asked: None,
             min_in_sync: 1,
             leaving_from: state.removing().contains(&own_id).then_some(epoch_start_offset),
+            is_draining: false,
             lag_time_max,
             epoch_start_offset,
             end_offset: epoch_start_offset,
@@ -173,10 +176,17 @@ impl Followers {
         gone.iter().for_each(|id| self.lost(*id));
         self.set_owes_progress(&gone, true);
         self.isr = state.isr.clone();
-        self.leaving_from = state.removing().contains(&own_id).then(|| self.leaving_from.unwrap_or(self.end_offset));
+        let is_leaving = self.is_draining || state.removing().contains(&own_id);
+        self.leaving_from = is_leaving.then(|| self.leaving_from.unwrap_or(self.end_offset));
         self.note_counted_on(state);
         self.set_min_in_sync(self.min_in_sync);
         self.invariants(own_id);
+    }
+
+    /// From now on, a replica joins the ISR only with all acknowledged writes, because it may be elected at once.
+    pub fn begin_drain(&mut self) {
+        self.is_draining = true;
+        self.leaving_from = Some(self.end_offset);
     }
 
     /// What holds after each change. Debug builds check it.
@@ -413,13 +423,15 @@ impl Followers {
     }
 
     fn is_newcomer(&self, follower: &Follower, high_watermark: i64) -> bool {
-        // A newcomer can complete the reassignment. The `acks=1` writes that only the leader has would go with it.
+        // A newcomer can be elected, or complete the reassignment. The `acks=1` writes that only the leader has would go.
         let is_drained = match self.leaving_from {
             None => true,
             // They pile up behind a high watermark that stands still.
             Some(offset) if self.are_too_few() => {
                 let is_awaited = self.is_recent(follower) && follower.end_offset >= offset;
-                is_awaited || (follower.had_all && follower.end_offset >= self.end_offset)
+                let has_all = is_awaited || (follower.had_all && follower.end_offset >= self.end_offset);
+                // The successor may also be a replica that is in sync already.
+                has_all && self.copied_end(offset) == offset
             }
             Some(offset) => high_watermark >= offset,
         };
@@ -547,6 +559,36 @@ mod tests {
         assert_eq!(followers.copied_end(300), 100, "later writes wait for it");
 
         followers.fetched(&fetch(2, 200), 300, false);
+        assert!(followers.has_newcomer(5));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_that_drops_out_during_a_drain_returns_only_with_all_writes() {
+        let mut followers = Followers::new(ME, &state(&[1, 2]), LAG, 0);
+        followers.set_min_in_sync(2);
+        followers.appended(100, 1);
+        followers.fetched(&fetch(2, 5), 100, false);
+        followers.begin_drain();
+        followers.update(ME, &next(&[1], 1));
+
+        followers.fetched(&fetch(2, 50), 100, false);
+        assert!(!followers.has_newcomer(5));
+        followers.fetched(&fetch(2, 100), 100, false);
+        assert!(followers.has_newcomer(5));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_newcomer_completes_no_move_while_a_member_of_a_small_isr_lags() {
+        let rare = RarePartitionState { removing_replicas: [ME].into_iter().collect(), ..Default::default() };
+        let mut followers = Followers::new(ME, &state(&[1, 2]), LAG, 0);
+        followers.set_min_in_sync(3);
+        followers.appended(100, 1);
+        followers.update(ME, &PartitionState { rare: Some(Box::new(rare)), ..next(&[1, 2], 1) });
+
+        followers.fetched(&fetch(2, 5), 100, false);
+        followers.fetched(&fetch(3, 100), 100, false);
+        assert!(!followers.has_newcomer(5));
+        followers.fetched(&fetch(2, 100), 100, false);
         assert!(followers.has_newcomer(5));
     }
 

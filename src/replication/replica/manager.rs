@@ -384,7 +384,7 @@ impl ReplicaManager {
     pub async fn prepare_stop(&self) {
         self.pending_changes.is_stopping.store(true, Ordering::SeqCst);
         // After an error, another broker leads already.
-        join_all(self.partitions().iter().map(|partition| partition.written_is_copied())).await;
+        join_all(self.partitions().iter().map(|partition| partition.drain(partition.leadership().leader_epoch))).await;
     }
 
     fn without_old_leader(&self, image: &MetadataImage, state: &PartitionState) -> PartitionState {

@@ -50,35 +50,36 @@ impl Partition {
             || self.drains_in.load(Ordering::SeqCst) == leadership.leader_epoch
             || self.pending_changes.is_stopping.load(Ordering::SeqCst);
         drop(leadership);
-        Ok(self.may_have_successor() || (hands_over && !self.is_copied(end_offset)))
+        Ok(self.may_have_successor() || (hands_over && self.is_copied(end_offset) != Some(true)))
     }
 
-    /// The high watermark does not tell: with too few in-sync replicas it stands still.
-    fn is_copied(&self, end_offset: i64) -> bool {
+    /// Whether each replica that could take over has the log up to here. `None` unless this broker leads other replicas.
+    fn is_copied(&self, end_offset: i64) -> Option<bool> {
         let followers = self.progress.followers.lock();
-        followers.as_ref().is_some_and(|followers| followers.copied_end(end_offset) == end_offset)
+        let followers = followers.as_ref()?;
+        // With too few in-sync replicas, the high watermark stands still.
+        Some(
+            self.high_watermark() >= end_offset
+                || (followers.are_too_few() && followers.copied_end(end_offset) == end_offset),
+        )
     }
 
-    /// Ends when the in-sync followers have all that this leader has written. At once if it has no such followers.
-    pub(in crate::replica) async fn written_is_copied(&self) -> Result<(), ReplicaError> {
-        let end_offset = self.log.end_offset();
-        let has_followers = || {
-            let leadership = self.leadership();
-            leadership.leader == self.broker_id && leadership.in_sync > 1
-        };
+    /// From now on, `acks=1` waits for the in-sync replicas in this leader epoch. Ends when they have the earlier writes.
+    pub(in crate::replica) async fn drain(&self, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
+        self.drains_in.fetch_max(leader_epoch, Ordering::SeqCst);
+        if self.leadership().leader_epoch == leader_epoch
+            && let Some(followers) = self.progress.followers.lock().as_mut()
+        {
+            followers.begin_drain();
+        }
 
-        while has_followers() && !self.is_copied(end_offset) {
+        let end_offset = self.log.end_offset();
+        while self.is_copied(end_offset) == Some(false) {
             if let Ok(ended) = timeout(DRAIN_INTERVAL, self.progress.committed.wait_for(end_offset).done()).await {
                 return ended;
             }
         }
         Ok(())
-    }
-
-    /// From now on, `acks=1` waits for the in-sync replicas in this leader epoch. The wait is for the earlier writes.
-    pub(in crate::replica) async fn drain(&self, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
-        self.drains_in.fetch_max(leader_epoch, Ordering::SeqCst);
-        self.written_is_copied().await
     }
 
     /// The other end of the wait from [`Self::confirm_written`]. With too few in-sync replicas, nothing is committed.
