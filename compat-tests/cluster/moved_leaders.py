@@ -136,6 +136,23 @@ def test_an_election_with_too_few_replicas_in_sync_keeps_all_records() -> None:
     elect_a_follower_that_hangs(1, "2:3:4", min_in_sync=3)
 
 
+def test_a_leader_that_is_unregistered_while_it_runs_keeps_all_records() -> None:
+    with Cluster(voters=1, outside=2, settings={"min.insync.replicas": 1, "broker.session.timeout.ms": 120_000}) as cluster:
+        controller, leader, follower = cluster.nodes.values()
+        create(controller, "records", "2:3")
+        writer = Writer(controller)
+        writer.write(10)
+
+        pause(follower)
+        writer.write(50, padding_bytes=100_000)
+        wake = threading.Timer(1, resume, [follower])
+        wake.start()
+        tool("cluster", "unregister", "--id", leader.node_id, node=controller)
+        wake.join()
+
+        writer.check(controller)
+
+
 def test_a_move_to_a_follower_that_lags_keeps_all_records() -> None:
     with Cluster(voters=1, outside=2, settings={"min.insync.replicas": 1, "broker.session.timeout.ms": 120_000}) as cluster:
         controller, _, follower = cluster.nodes.values()

@@ -112,8 +112,8 @@ fn next_step<T>(
     has_drained: impl Fn(&PartitionLeader) -> bool,
     overdue: Option<Undrained>,
 ) -> Decision<Step<T>> {
-    let undrained = |record: &Record| deposed_by(image, record).filter(|leader| !has_drained(leader));
-    let leaders: Vec<_> = records.iter().filter_map(undrained).collect();
+    let undrained = |record: &Record| deposed_by(image, record).into_iter().filter(|leader| !has_drained(leader));
+    let leaders: Vec<_> = records.iter().flat_map(undrained).collect();
     if leaders.is_empty() || image.format_version() < DRAINS_SINCE {
         return Decision { records, reply: Step::Decided(reply) };
     }
@@ -136,17 +136,26 @@ fn next_step<T>(
         },
         Some(Undrained::Fail) => Decision::unchanged(Step::GivenUp),
         Some(Undrained::Skip) => {
-            records.retain(|record| undrained(record).is_none());
+            records.retain(|record| undrained(record).next().is_none());
             Decision { records, reply: Step::GivenUp }
         }
     }
 }
 
-fn deposed_by(image: &MetadataImage, record: &Record) -> Option<PartitionLeader> {
-    let Record::PartitionChanged { topic_id, partition, state } = record else { return None };
-    let id = TopicIdPartition { topic_id: *topic_id, partition: *partition };
-    let before = image.partition(&id).filter(|before| before.has_leader() && before.leader != state.leader)?;
-    Some((id, before.leader_epoch))
+fn deposed_by(image: &MetadataImage, record: &Record) -> Vec<PartitionLeader> {
+    match record {
+        Record::PartitionChanged { topic_id, partition, state } => {
+            let id = TopicIdPartition { topic_id: *topic_id, partition: *partition };
+            let before = image.partition(&id).filter(|before| before.has_leader() && before.leader != state.leader);
+            Vec::from_iter(before.map(|before| (id, before.leader_epoch)))
+        }
+        Record::BrokerUnregistered { id: broker, .. } => {
+            let partitions = image.topics().flat_map(|topic| topic.partitions_by_id());
+            let replicated = partitions.filter(|(_, state)| state.leader == *broker && state.replicas.len() > 1);
+            replicated.map(|(id, state)| (id, state.leader_epoch)).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 impl Cluster {

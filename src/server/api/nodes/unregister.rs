@@ -3,10 +3,11 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use std::sync::Arc;
+use tokio::time::Instant;
 
 use crate::api::Broker;
 use crate::api::request::context::RequestContext;
-use crate::api::request::decision::code_and_message;
+use crate::api::request::decision::{TIMEOUT, code_and_message, within};
 use crate::cluster::decide::{brokers, last_copies};
 use crate::cluster::{ApiError, Decision, MetadataImage};
 use crate::protocol::messages::{KEEP_LAST_COPIES_TAG, UnregisterControllerRequest, UnregisterControllerResponse};
@@ -19,8 +20,9 @@ pub async fn broker(
 ) -> UnregisterBrokerResponse {
     let id = request.broker_id.0;
     let keeps_last_copies = request.unknown_tagged_fields.contains_key(&KEEP_LAST_COPIES_TAG);
-    let proposal = broker.cluster.propose(move |image| decide(image, id, keeps_last_copies)).await;
-    let (code, message) = code_and_message(proposal.map_err(ApiError::from).flatten().err());
+    // The broker may still run and lead.
+    let proposal = broker.cluster.propose_draining(move |image| decide(image, id, keeps_last_copies));
+    let (code, message) = code_and_message(within(Instant::now() + TIMEOUT, proposal).await.flatten().err());
     UnregisterBrokerResponse::default().with_error_code(code).with_error_message(message)
 }
 

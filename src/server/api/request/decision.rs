@@ -27,7 +27,7 @@ pub async fn within<T>(
 }
 
 /// For changes by requests without a time-out of their own: the default of `default.api.timeout.ms` in Kafka's clients.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Lets the quorum decide on a change, and returns when this broker has followed the decision.
 pub async fn decided<T: Send + 'static>(
