@@ -317,7 +317,11 @@ async fn end_moves(voter: &Voter, config: &BrokerConfig) -> Result<(), ClusterEr
     }
 
     // The new replica of a cancelled move may lead already.
-    let cancelled = voter.drains.propose(Undrained::Fail, decide).await?;
+    let cancelled = match voter.drains.propose(Undrained::Fail, decide).await {
+        // One slow follower must not stop the balancer's other work. The next round tries again.
+        Err(ClusterError::TimedOut { .. }) => return Ok(()),
+        decided => decided?,
+    };
     for (id, change) in cancelled {
         let topic = image.topic_name(&id.topic_id).map_or("", |name| &**name);
         info!(topic, partition = id.partition, from = change.from, to = change.to, "the balancer has cancelled a move");
