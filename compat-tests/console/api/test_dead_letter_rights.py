@@ -91,13 +91,29 @@ def test_a_missing_target_needs_create(admins: list[Api], name: str) -> None:
     assert may_set(ann, name, {TOPIC: topic})
 
 
-def test_one_denied_topic_forbids_copies(admins: list[Api], name: str) -> None:
-    denial = acl("olga", "read", "topic", "secret") | {"permission": "deny"}
+@pytest.mark.parametrize(
+    ("differences", "is_allowed"),
+    [
+        ({}, False),
+        ({"resource": "not-yet"}, False),
+        ({"resource": "not-yet.", "pattern": "prefixed"}, False),
+        ({"resource": "not-yet", "principal": "User:*", "operation": "all"}, False),
+        ({"principal": "User:ann"}, True),
+        ({"operation": "write"}, True),
+        ({"host": "192.0.2.1"}, True),
+    ],
+)
+def test_one_denied_topic_forbids_copies(admins: list[Api], name: str, differences: dict[str, str], is_allowed: bool) -> None:
+    denial = acl("olga", "read", "topic", "secret") | {"permission": "deny"} | differences
+    count = len(admins[0].get("acls")["acls"])
     grant(admins, denial)
     try:
-        assert not may_set(Api(admins[0].node, "olga"), name, {TOPIC: "dlq.own", COPY: "true"})
+        copies = {TOPIC: "dlq.own", COPY: "true"}
+        assert may_set(Api(admins[0].node, "olga"), name, copies, validate_only=True) == is_allowed
+        assert may_set(admins[0], name, copies, validate_only=True)
     finally:
         admins[0].ok("POST", "acls/delete", {"acls": [denial]})
+        admins[0].when("acls", lambda answer: len(answer["acls"]) == count)
 
 
 def test_no_letter_goes_back_to_a_confirmed_topic_without_write(admins: list[Api], name: str) -> None:

@@ -156,6 +156,20 @@ impl Authorizer {
         }
     }
 
+    /// Whether an ACL denies this for some resource of the type, existing or not. `asked.resource` does not matter.
+    pub fn denies_any(&self, acls: &Acls, asked: &Asked<'_>) -> bool {
+        if self.super_users.contains(asked.principal) {
+            return false;
+        }
+
+        let host = asked.host.to_canonical();
+        let of_type = acls.of(asked.resource_type);
+        let of_names = of_type.literal.values().chain(of_type.prefixed.values());
+        of_names
+            .flat_map(|of_name| of_name.about(asked.principal, host))
+            .any(|(_, _, operation, permission)| permission == Permission::Deny && is_meant(operation, asked.operation))
+    }
+
     /// Whether the principal may do this with at least one resource of the type, existing or not (KIP-679). `asked.resource` does not matter.
     ///
     /// Kafka's meaning: what is allowed for all names counts even if prefixes are denied, and an operation is not implied by another one.

@@ -87,7 +87,8 @@ impl<'a> DeadLetterRights<'a> {
         if needs.read_all_topics && !self.reads_all_topics() {
             return Err(refusal(format!(
                 "With {COPY_KEY}=true, dead letters contain records of any topic that the group reads. \
-                 So you need Read on all topics (*) to turn it on, or to change {TOPIC_KEY} while it is on."
+                 So you need Read on all topics (*), and no ACL that denies you one, to turn it on, \
+                 or to change {TOPIC_KEY} while it is on."
             )));
         }
         Ok(())
@@ -112,11 +113,7 @@ impl<'a> DeadLetterRights<'a> {
 
     /// Members can subscribe to any topic later, so the group's present topics would prove nothing.
     fn reads_all_topics(&self) -> bool {
-        *self.reads_all_topics.get_or_init(|| {
-            // An ACL can deny single topics in spite of the wildcard.
-            self.access.allows(Operation::Read, Resource::Topic("*"))
-                && self.image.topics().all(|topic| self.access.shows(Operation::Read, Resource::Topic(&topic.name)))
-        })
+        *self.reads_all_topics.get_or_init(|| self.access.allows_all_topics(Operation::Read))
     }
 }
 

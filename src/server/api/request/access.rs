@@ -10,7 +10,7 @@ use crate::api::Broker;
 use crate::cluster::MetadataImage;
 use crate::group::consumer::regex::Shown;
 use crate::peers::QUORUM_KEY;
-use crate::security::acl::{CLUSTER, Operation, ResourceType};
+use crate::security::acl::{ANY, CLUSTER, Operation, ResourceType};
 use crate::security::authorizer::{Asked, Authorizer, Rule};
 use crate::security::principal::Principal;
 
@@ -199,6 +199,15 @@ impl<'a> Access<'a> {
             }
             rules.authorizer.allows_any(rules.image.acls(), &self.asked(rules, operation, resource_type, ""))
         })
+    }
+
+    /// Whether the caller may do this with every topic, also with those that do not exist yet.
+    pub fn allows_all_topics(&self, operation: Operation) -> bool {
+        // An ACL can deny a name or a prefix in spite of the wildcard.
+        let denies_some = |rules: &Rules<'_>| {
+            rules.authorizer.denies_any(rules.image.acls(), &self.asked(rules, operation, ResourceType::Topic, ""))
+        };
+        self.allows(operation, Resource::Topic(ANY)) && !self.rules.as_ref().is_some_and(denies_some)
     }
 
     fn decide(&self, operation: Operation, resource: Resource<'_>, note: impl FnOnce(&Asked<'_>, &Rule<'_>)) -> bool {
