@@ -5,6 +5,7 @@ import contextlib
 import http.client
 import json
 import pathlib
+import re
 from collections.abc import Iterable
 from typing import Any
 
@@ -91,6 +92,36 @@ def test_letters_for_missing_and_internal_topics_are_skipped(api: Api, name: str
     preview = api.ok("POST", f"topics/{dead}/send-back", {}, dry_run="true")
     assert (preview["progress"]["skipped_topics"], preview["effects"]) == (forged, [])
     assert "skipped" in preview["blocked"]
+
+
+def test_a_letter_that_is_always_skipped_does_not_fill_the_ledger(api: Api, name: str) -> None:
+    topics = [f"{name}.{index}.{'x' * 150}" for index in range(25)]
+    api.create(dead := f"{name}.dead")
+    api.produce(dead, letters(late := f"{name}.late", [0]))
+    for index, topic in enumerate(topics):
+        api.create(topic)
+        api.produce(dead, letters(topic, [index]))
+        assert drain(api, dead, targets=[topic]) == 1
+    assert drain(api, dead, targets=topics) == 0
+
+    api.create(late)
+    assert (drain(api, dead, targets=[late, *topics]), keys(api, late)) == (1, [0])
+    assert api.committed(f"ottla-send-back-{dead}", dead, 1) == [26]
+
+
+def test_the_advice_of_a_full_ledger_works_and_loses_no_other_letter(api: Api, name: str) -> None:
+    api.create(name)
+    api.create(dead := f"{name}.dead")
+    api.produce(dead, [one for index in range(20) for topic in (f"{index}.{'x' * 200}", name) for one in letters(topic, [index])])
+    path, body = f"topics/{dead}/send-back", {"targets": [name]}
+    assert api.ask("POST", path, body, dry_run="true")[0] == 200
+    wait("it refuses", lambda: api.ask("POST", path, body)[0] == 409)
+
+    advice = re.search(r"first at offset 0\..* before offset (\d+)", api.ask("POST", path, body)[1]["message"])
+    assert advice
+    api.ok("POST", f"topics/{dead}/empty", {"before_offset": int(advice[1])})
+    drain(api, dead)
+    assert keys(api, name) == list(range(20))
 
 
 def test_a_refused_letter_stops_it_until_that_is_repaired(api: Api, name: str) -> None:

@@ -4,11 +4,12 @@
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::client::admin::text;
 use crate::client::offsets::{self, NEWEST_BY_NAME, Position};
 use crate::fault::{check, only};
-use crate::search::letters::{Decoding, Selection};
+use crate::search::letters::{Decoding, Selection, Skipped};
 use crate::search::written::Searched;
 use crate::{Fault, FaultKind, Visit};
 
@@ -48,7 +49,7 @@ pub struct Check {
     pub searched: Option<Searched>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Ledger {
     /// All below it are sent. This is the committed offset.
     #[serde(skip)]
@@ -90,21 +91,38 @@ impl Ledger {
         check(only(only(response.topics)?.partitions)?.error_code, None)
     }
 
-    /// While a search runs, it is noted twice: as sent, and as pending.
+    /// While a search runs, it is noted twice: as sent, and as pending. A pending round has no skipped letters.
     pub fn has_room_for(&self, new: &Selection) -> bool {
-        let others = self.sent.iter().filter(|old| !can_join(old, new));
-        let bytes: usize = others.chain([new, new]).flat_map(serde_json::to_vec).map(|json| json.len()).sum();
-        bytes <= MAX_SELECTIONS_BYTES || self.moves_offset(new)
+        let pending = Selection { skipped: Skipped::new(), ..new.clone() };
+        let after = self.with(new);
+        let bytes: usize =
+            after.sent.iter().chain([&pending]).flat_map(serde_json::to_vec).map(|json| json.len()).sum();
+        bytes <= MAX_SELECTIONS_BYTES || (self.moves_offset(new) && new.skipped.is_empty())
     }
 
-    /// Whether no letter before the end of `new` stays unsent.
+    /// The offsets in which each letter is sent or skipped, once `new` is noted. They begin at the first skipped one.
+    pub fn held_back(&self, new: &Selection) -> Option<Range<i64>> {
+        let after = self.with(new);
+        let holder = after.sent.iter().find(|one| after.moves_offset(one) && !one.skipped.is_empty())?;
+        Some(after.offset..holder.offsets.end)
+    }
+
+    fn with(&self, new: &Selection) -> Self {
+        let mut after = self.clone();
+        after.note_sent(new.clone());
+        after
+    }
+
+    /// Whether `new` leaves no letter unsent before its end, except those that it skips.
     fn moves_offset(&self, new: &Selection) -> bool {
-        new.filter.is_none() && new.only.is_none() && new.targets.is_none() && new.offsets.start <= self.offset
+        new.filter.is_none() && new.only.is_none() && new.offsets.start <= self.offset
     }
 
-    /// Whether a slice that is noted just like `next` ends where that begins.
-    pub fn is_continued_by(&self, next: &Selection) -> bool {
-        self.sent.iter().any(|old| can_join(old, next) && old.offsets.end == next.offsets.start)
+    /// What the slices that `next` continues have skipped.
+    pub fn skipped_before(&self, next: &Selection) -> Skipped {
+        let last_offset = next.offsets.start - 1;
+        let earlier = self.sent.iter().filter(|old| old.filter == next.filter && old.offsets.contains(&last_offset));
+        earlier.flat_map(|old| old.skipped.clone()).filter(|(_, from)| *from <= last_offset).collect()
     }
 
     /// That of the slice that `next` continues. One search must not change its meaning halfway.
@@ -119,49 +137,93 @@ impl Ledger {
         }
 
         self.sent.retain(|old| {
-            let joins = can_join(old, &new) && new.decodes_like(old);
-            if joins {
-                new.offsets = old.offsets.start.min(new.offsets.start)..old.offsets.end.max(new.offsets.end);
-            }
-            !joins
+            let Some(both) = joined(old, &new) else { return true };
+            new = both;
+            false
         });
 
         if self.moves_offset(&new) {
-            self.offset = self.offset.max(new.offsets.end);
+            let first_unsent = new.skipped.values().copied().fold(new.offsets.end, i64::min);
+            self.offset = self.offset.max(first_unsent);
         }
         self.sent.push(new);
         self.sent.retain(|one| one.offsets.end > self.offset);
     }
 }
 
-fn can_join(one: &Selection, other: &Selection) -> bool {
-    let is_alike = one.filter == other.filter && one.only == other.only && one.targets == other.targets;
-    is_alike && one.offsets.start <= other.offsets.end && other.offsets.start <= one.offsets.end
+/// One selection with exactly the letters of the two, if there is one.
+fn joined(old: &Selection, new: &Selection) -> Option<Selection> {
+    let (first, second) = if old.offsets.start <= new.offsets.start { (old, new) } else { (new, old) };
+    let is_alike = old.filter == new.filter && old.only == new.only && new.decodes_like(old);
+    if !is_alike || first.offsets.end < second.offsets.start {
+        return None;
+    }
+
+    let offsets = first.offsets.start..first.offsets.end.max(second.offsets.end);
+    let mut skipped = Skipped::new();
+    for topic in old.skipped.keys().chain(new.skipped.keys()) {
+        let earlier = sent_offsets(first, topic);
+        let later = sent_offsets(second, topic);
+        if !later.is_empty() && earlier.end < later.start {
+            return None;
+        }
+
+        let from = if later.is_empty() { earlier.end } else { earlier.end.max(later.end) };
+        if from < offsets.end {
+            skipped.insert(topic.clone(), from);
+        }
+    }
+    Some(Selection { offsets, skipped, ..new.clone() })
+}
+
+/// Where the letters for this topic were sent.
+fn sent_offsets(Selection { offsets, skipped, .. }: &Selection, topic: &str) -> Range<i64> {
+    offsets.start..skipped.get(topic).map_or(offsets.end, |from| offsets.end.min(*from).max(offsets.start))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::ops::Range;
 
-    fn selection(offsets: Range<i64>, target: Option<&str>) -> Selection {
-        let targets = target.map(|name| [name.into()].into());
-        Selection { offsets, filter: None, only: None, targets, unknown_ids: Default::default(), decoding: None }
+    fn selection(offsets: Range<i64>, skipped: &[(&str, i64)]) -> Selection {
+        let skipped = skipped.iter().map(|(topic, from)| ((*topic).to_owned(), *from)).collect();
+        Selection { offsets, filter: None, only: None, skipped, unknown_ids: Default::default(), decoding: None }
     }
 
     #[test]
-    fn the_offset_stays_before_skipped_letters() {
+    fn the_offset_stays_before_skipped_letters_and_later_runs_join() {
         let mut ledger = Ledger::default();
-        ledger.note_sent(selection(0..5, None));
-        ledger.note_sent(selection(0..10, Some("a")));
-        assert!(ledger.is_continued_by(&selection(10..20, Some("a"))));
-        assert!(!ledger.is_continued_by(&selection(10..20, Some("b"))));
+        ledger.note_sent(selection(0..10, &[("a", 5)]));
+        assert_eq!(ledger.skipped_before(&selection(10..20, &[])), [("a".to_owned(), 5)].into());
+        assert_eq!(ledger.skipped_before(&selection(0..20, &[])), Skipped::new());
 
-        ledger.note_sent(selection(10..20, Some("a")));
-        ledger.note_sent(selection(0..20, Some("b")));
-        assert_eq!((ledger.offset, ledger.sent.len()), (5, 2));
+        ledger.note_sent(selection(10..20, &[("a", 5), ("b", 15)]));
+        ledger.note_sent(selection(0..30, &[("a", 5), ("b", 15)]));
+        assert_eq!((ledger.offset, ledger.sent.len()), (5, 1));
+        assert_eq!(ledger.held_back(&selection(0..0, &[])), Some(5..30));
 
-        ledger.note_sent(selection(0..20, None));
-        assert_eq!((ledger.offset, ledger.sent.len()), (20, 0));
+        ledger.note_sent(selection(0..30, &[("b", 15)]));
+        assert_eq!((ledger.offset, ledger.sent.len()), (15, 1));
+        ledger.note_sent(selection(0..30, &[]));
+        assert_eq!((ledger.offset, ledger.sent.len()), (30, 0));
+    }
+
+    #[test]
+    fn a_join_neither_adds_nor_loses_a_letter() {
+        let mut all = Vec::new();
+        for (start, end) in (0..4).flat_map(|start| (start + 1..5).map(move |end| (start, end))) {
+            all.push(selection(start..end, &[]));
+            all.extend((0..end).map(|from| selection(start..end, &[("a", from)])));
+        }
+
+        let has = |one: &Selection, topic: &str, offset: i64| {
+            one.offsets.contains(&offset) && one.skipped.get(topic).is_none_or(|from| offset < *from)
+        };
+        for (old, new) in all.iter().flat_map(|old| all.iter().map(move |new| (old, new))) {
+            let Some(both) = joined(old, new) else { continue };
+            for (topic, offset) in (0..5).flat_map(|offset| [("a", offset), ("b", offset)]) {
+                assert_eq!(has(&both, topic, offset), has(old, topic, offset) || has(new, topic, offset));
+            }
+        }
     }
 }

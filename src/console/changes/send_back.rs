@@ -30,7 +30,7 @@ use crate::nodes::Task;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::search::count::Spans;
 use crate::search::letters::{
-    Decoding, Filter, FindLetters, FirstPartitions, Found, Letter, Rules, Scope, Selection, Targets,
+    Decoding, Filter, FindLetters, FirstPartitions, Found, Letter, Rules, Scope, Selection, Skipped, Targets,
 };
 use crate::search::written::{FindBatch, Presence};
 use crate::search::{self, Blob, cursor};
@@ -286,7 +286,7 @@ impl Task for Drain {
             unknown_ids: BTreeSet::new(),
             decoding: None,
             targets,
-            has_skipped: false,
+            skipped: Skipped::new(),
             drained: Drained { targets: counts, ..Drained::default() },
         };
 
@@ -325,7 +325,7 @@ struct Sender<'a> {
     /// Those of the task that the user could write to when the slice began.
     targets: Option<Targets>,
     /// In the present partition.
-    has_skipped: bool,
+    skipped: Skipped,
     drained: Drained,
 }
 
@@ -343,7 +343,7 @@ impl Sender<'_> {
             offsets,
             filter: self.task.filter.clone(),
             only: None,
-            targets: None,
+            skipped: Skipped::new(),
             unknown_ids: self.unknown_ids.clone(),
             decoding: self.decoding.clone(),
         }
@@ -351,24 +351,43 @@ impl Sender<'_> {
 
     /// What the ledger notes about these offsets. Skipped letters must not pass for sent ones.
     fn sent(&self, offsets: Range<i64>) -> Selection {
-        Selection { targets: self.targets.clone().filter(|_| self.has_skipped), ..self.selection(offsets) }
+        Selection { skipped: self.skipped.clone(), ..self.selection(offsets) }
     }
 
-    fn skips(&self, letter: &Letter) -> bool {
+    fn skips(&self, topic: &str) -> bool {
         match &self.targets {
-            Some(targets) => !targets.contains(letter.topic.as_str()),
-            None => self.target(letter).is_err(),
+            Some(targets) => !targets.contains(topic),
+            None => writable(self.visit, topic).is_err(),
         }
     }
 
-    fn require_room(&self, ledger: &Ledger, span: &Range<i64>) -> Result<(), Fault> {
-        if !ledger.has_room_for(&self.sent(span.clone())) {
-            let group = group_of(&self.task.topic);
-            return Err(FaultKind::Conflict.because(format!(
-                "group {group} cannot note another search: send back all the rest, or reset the group to forget what was sent"
-            )));
+    /// Returns false, and changes nothing, if the ledger has no room to note that.
+    fn skip(&mut self, ledger: &Ledger, first: &Letter, offsets: Range<i64>) -> bool {
+        if self.skipped.contains_key(&first.topic) {
+            return true;
         }
-        Ok(())
+
+        let mut sent = self.sent(offsets);
+        sent.skipped.insert(first.topic.clone(), first.offset);
+        let has_room = ledger.has_room_for(&sent);
+        if has_room {
+            self.skipped = sent.skipped;
+        }
+        has_room
+    }
+
+    /// It may advise to delete `reached`. So a dry run must not have counted any of these letters as sent.
+    fn no_room(&self, partition: i32, ledger: &Ledger, reached: &Selection) -> Fault {
+        let group = group_of(&self.task.topic);
+        let way_out = match ledger.held_back(reached) {
+            Some(Range { start, end }) => format!(
+                "Skipped letters keep it from making room, the first at offset {start}. Name their topics as targets, \
+                 or give them up: delete the records of that partition before offset {end}. The other letters there \
+                 are sent. Then send back all the rest, without a search"
+            ),
+            None => "Send back all the rest, without a search".to_owned(),
+        };
+        FaultKind::Conflict.because(format!("group {group} cannot note more about partition {partition}. {way_out}"))
     }
 
     /// Returns the offset that it has reached.
@@ -387,10 +406,9 @@ impl Sender<'_> {
             }
         }
         self.decoding = ledger.decoding_before(&self.selection(span.clone()));
-        // So all slices after the first skipped letter are noted as one.
-        let with_targets = Selection { targets: self.targets.clone(), ..self.selection(span.clone()) };
-        self.has_skipped = ledger.is_continued_by(&with_targets);
-        self.require_room(&ledger, &span)?;
+        // So the slices of a run are noted as one. A topic that gets letters now must not count as skipped.
+        let skipped = ledger.skipped_before(&self.selection(span.clone()));
+        self.skipped = skipped.into_iter().filter(|(topic, _)| self.skips(topic)).collect();
 
         let mut offset = span.start.max(ledger.offset);
         let mut has_sent = false;
@@ -398,18 +416,28 @@ impl Sender<'_> {
             let found = self.find(partition, &ledger, self.selection(offset..span.end)).await?;
             self.unknown_ids = found.unknown_ids;
             self.decoding = found.decoding;
-            // The read can add contexts to what must be noted.
-            self.require_room(&ledger, &span)?;
+            // Each read can add contexts to what must be noted.
+            let may_need_room = !has_sent || self.decoding.is_some();
+            if may_need_room && !ledger.has_room_for(&self.sent(span.start..offset + 1)) {
+                return Err(self.no_room(partition, &ledger, &self.sent(span.start..offset)));
+            }
 
             let mut rest = found.letters.as_slice();
             while !self.is_late()
+                && let unread = rest
                 && let Some(round) = next_round(&mut rest)
             {
                 offset = rest.first().map_or(found.end_offset, |next| next.offset);
-                if let Some(first) = round.first().filter(|first| self.skips(first)) {
-                    self.drained.progress.note_skipped(&first.topic, round.len());
-                    if !std::mem::replace(&mut self.has_skipped, true) {
-                        self.require_room(&ledger, &span)?;
+                if let Some(first) = round.first().filter(|first| self.skips(&first.topic)) {
+                    if self.skip(&ledger, first, span.start..offset) {
+                        self.drained.progress.note_skipped(&first.topic, round.len());
+                    } else if has_sent {
+                        // The next slice refuses. By then, the letters before this one are really sent and noted.
+                        rest = unread;
+                        self.until = Some(Instant::now());
+                    } else {
+                        self.skipped.insert(first.topic.clone(), first.offset);
+                        return Err(self.no_room(partition, &ledger, &self.sent(span.start..offset)));
                     }
                 } else {
                     self.send(partition, &mut ledger, round, offset).await?;
@@ -426,7 +454,7 @@ impl Sender<'_> {
         }
 
         // Also without a hit, so that the next slice joins this one.
-        if !self.task.is_dry_run && (has_sent || !ledger.sent.is_empty()) {
+        if !self.task.is_dry_run && (has_sent || !self.skipped.is_empty() || !ledger.sent.is_empty()) {
             ledger.note_sent(self.sent(span.start..offset));
             ledger.save(self.visit, &self.task.topic, partition).await?;
         }
@@ -453,7 +481,7 @@ impl Sender<'_> {
     async fn show_pending(&mut self, partition: i32, ledger: &Ledger) -> Result<(), Fault> {
         let Some(pending) = &ledger.pending else { return Ok(()) };
         let letters = self.letters_of(partition, ledger, pending).await?;
-        if let Some(first) = letters.first().filter(|first| !self.skips(first)) {
+        if let Some(first) = letters.first().filter(|first| !self.skips(&first.topic)) {
             self.drained.targets.entry(first.topic.as_str().into()).or_default();
         }
         Ok(())

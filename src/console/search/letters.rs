@@ -1,7 +1,7 @@
 //! Finds the next dead letters of a partition that match a search, and that no earlier search has sent back.
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::task::spawn_blocking;
@@ -60,6 +60,9 @@ impl Scope {
 /// Topics that letters go back to.
 pub type Targets = BTreeSet<Arc<str>>;
 
+/// For each topic, the offset from which its letters were skipped.
+pub type Skipped = BTreeMap<String, i64>;
+
 /// The records of a partition that have one of these offsets, and match the filter.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Selection {
@@ -68,9 +71,9 @@ pub struct Selection {
     pub filter: Option<Filter>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only: Option<FirstPartitions>,
-    /// Only the letters for these topics were sent. The others were skipped, and can still be sent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub targets: Option<Targets>,
+    /// These letters do not belong to it, so they can still be sent.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub skipped: Skipped,
     /// See [`Gaps::unknown_ids`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unknown_ids: BTreeSet<i32>,
@@ -115,16 +118,16 @@ pub struct FirstPartitions {
 struct Matcher {
     offsets: Range<i64>,
     only: Option<FirstPartitions>,
-    targets: Option<Targets>,
+    skipped: Skipped,
     filter: Option<(Query, Decoder)>,
     decoding: Option<Decoding>,
 }
 
 impl Matcher {
     fn new(visit: &Visit, topic: &str, selection: Selection) -> Result<Self, Fault> {
-        let Selection { offsets, filter, only, targets, unknown_ids, decoding } = selection;
+        let Selection { offsets, filter, only, skipped, unknown_ids, decoding } = selection;
         let Some(Filter { q, now_ms, case, key, value, readable, rules }) = filter else {
-            return Ok(Self { offsets, only, targets, filter: None, decoding: None });
+            return Ok(Self { offsets, only, skipped, filter: None, decoding: None });
         };
         let query = Query::parse_by(rules, &q, now_ms, case).map_err(|why| FaultKind::Invalid.because(why))?;
         let mut decoder = Decoder::new(visit, topic, Style { key, value, readable, ..Style::default() });
@@ -133,7 +136,7 @@ impl Matcher {
         let decoding = decoding.unwrap_or(Decoding { files: decoder.files_checksum(), replacements, contexts: None });
         let Decoding { replacements, contexts, .. } = decoding.clone();
         decoder.schemas.gaps = Some(Gaps { unknown_ids, replacements, contexts, ..Gaps::default() });
-        Ok(Self { offsets, only, targets, filter: Some((query, decoder)), decoding: Some(decoding) })
+        Ok(Self { offsets, only, skipped, filter: Some((query, decoder)), decoding: Some(decoding) })
     }
 
     fn has(&mut self, record: &Record<'_>, transaction: Option<Transaction>) -> bool {
@@ -143,7 +146,7 @@ impl Matcher {
 
     fn covers(&self, letter: &Letter) -> bool {
         self.only.is_none_or(|only| letter.partition_among(only.partition_count) < only.below)
-            && self.targets.as_ref().is_none_or(|targets| targets.contains(letter.topic.as_str()))
+            && self.skipped.get(&letter.topic).is_none_or(|from| letter.offset < *from)
     }
 
     /// Takes over those ids of an earlier slice that are still unknown, so that the two can be noted as one.
