@@ -207,6 +207,10 @@ fn describe(change: &mut Change, name: &str, Drained { progress, rest, targets, 
             ),
             _ => "all dead letters that are left would be skipped".to_owned(),
         });
+    } else if targets.is_empty() {
+        let why = "the preview has found no topic to send to, so all letters would be skipped. \
+                   Name the topics that may get letters. They must exist, and be yours to write to";
+        change.blocked = Some(why.to_owned());
     }
 }
 
@@ -670,4 +674,20 @@ fn next_round<'a>(letters: &mut &'a [Letter]) -> Option<&'a [Letter]> {
     });
     let count = together.count().max(1);
     letters.split_off(..count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unfinished_preview_is_blocked_until_it_has_a_target() {
+        let blocked = |targets| {
+            let mut change = Change::dangerous(String::new());
+            describe(&mut change, "dead", &Drained { rest: [(0, 5..9)].into(), targets, ..Drained::default() });
+            change.blocked
+        };
+        assert!(blocked(BTreeMap::new()).unwrap().contains("Name the topics"));
+        assert_eq!(blocked([("jobs".into(), 0)].into()), None);
+    }
 }
