@@ -168,6 +168,8 @@ test("a letter for a topic that was not confirmed is skipped, and the dialog say
   await visitor.sees("It skips 1 dead letter for wages", "dialog");
   await page.locator("dialog .buttons button.danger").click();
   await visitor.sees(/It skipped 1 dead letter .*wages/, "dialog");
+  await page.locator("dialog .buttons button.danger").click();
+  await visitor.sees("Nothing more was sent", "dialog");
   assert.equal((await admin.fetchTopicOffsets("wages"))[0].high, "0");
 
   await visitor.fill({ "Only to these topics": "wages" });

@@ -23,6 +23,9 @@ export async function planSendBack(topic, search) {
   /** @type {Set<string>} */
   const skippedTopics = new Set();
   return planOf(dryRun, async ({ show, signal }) => {
+    // The dialog stays open after a run that has skipped letters.
+    if (!progress.cursor) throw new Error("Nothing more was sent. To send the skipped letters, name their topics.");
+
     while (progress.cursor && !signal.aborted) {
       const bar = html`<progress aria-label="Sent" value=${total - progress.remaining} max=${total} />`;
       show(row(bar, `${count(sent)} sent, ${plural(progress.remaining, "offset")} to go`));
@@ -39,7 +42,8 @@ export async function planSendBack(topic, search) {
 
     // As a failure, it stays in the dialog until the user has read it.
     show(null);
-    throw new Error(`It ${report} ${skipReport(skipped, [...skippedTopics])}`);
+    const ending = progress.cursor ? "It was stopped, and letters remain. " : "";
+    throw new Error(`${ending}It ${report} ${skipReport(skipped, [...skippedTopics])}`);
   });
 }
 
