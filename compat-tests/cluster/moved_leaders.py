@@ -153,6 +153,24 @@ def test_a_leader_that_is_unregistered_while_it_runs_keeps_all_records() -> None
         writer.check(controller)
 
 
+def test_a_leader_is_not_unregistered_in_favour_of_an_eligible_replica() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, leader, follower = cluster.nodes.values()
+        create(controller, "records", "2:3", "--config", "min.insync.replicas=2")
+        assert follower.stop() == 0
+        eventually("it is eligible", lambda: "\tElr: 3\t" in tool("topics", "--describe", "--topic", "records", node=controller))
+        writer = Writer(controller)
+        writer.write(10)
+
+        said = tool("cluster", "unregister", "--id", leader.node_id, node=controller, check=False)
+        assert "only complete replica" in said, said
+
+        cluster.restart(follower)
+        until_in_sync(cluster, 2, "records")
+        tool("cluster", "unregister", "--id", leader.node_id, node=controller)
+        writer.check(controller)
+
+
 def test_a_move_to_a_follower_that_lags_keeps_all_records() -> None:
     with Cluster(voters=1, outside=2, settings={"min.insync.replicas": 1, "broker.session.timeout.ms": 120_000}) as cluster:
         controller, _, follower = cluster.nodes.values()

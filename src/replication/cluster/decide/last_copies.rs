@@ -8,7 +8,7 @@ use crate::types::BrokerId;
 /// A message names no more partitions than these.
 const MOST_NAMED: usize = 5;
 
-/// Says of which partitions no other registered broker is known to have all committed records. `None` if there are none.
+/// Says of which partitions no other registered broker is known to have all records. `None` if there are none.
 pub fn held_by(image: &MetadataImage, id: BrokerId) -> Option<String> {
     let mut partitions = image.topics().flat_map(|topic| {
         let held = topic.partitions.iter().enumerate().filter(move |(_, state)| depends_on(image, state, id));
@@ -28,7 +28,8 @@ pub fn held_by(image: &MetadataImage, id: BrokerId) -> Option<String> {
 
 fn depends_on(image: &MetadataImage, state: &PartitionState, id: BrokerId) -> bool {
     let eligible = state.rare.iter().flat_map(|rare| rare.eligible_leader_replicas.iter());
-    let mut complete = state.isr.iter().chain(eligible);
+    // A replica that is still in sync can have `acks=1` writes that the eligible ones lack.
+    let mut complete = state.isr.iter().chain(eligible.filter(|_| !state.isr.contains(&id)));
     let has_other_copy = complete.any(|other| *other != id && image.broker(*other).is_some());
 
     is_counted_on(state, id) && !has_other_copy
