@@ -104,7 +104,7 @@ pub(super) async fn alter<
     A: Future<Output = Option<Vec<Option<ApiError>>>>,
 >(
     broker: &Arc<Broker>,
-    context: &RequestContext,
+    (context, access): (&RequestContext, &Access<'_>),
     resources: &[R],
     alteration: fn(&R) -> Alteration<'_>,
     (prepare, after): (
@@ -114,7 +114,6 @@ pub(super) async fn alter<
     ask_leader: impl FnOnce(Vec<R>) -> A,
     decide: impl FnOnce(&MetadataImage, &TableRules, &[(ConfigResource, C)]) -> Decision<ConfigResults> + Send + 'static,
 ) -> Vec<Option<ApiError>> {
-    let access = &Access::of(broker, context);
     let alterations: Vec<Alteration<'_>> = resources.iter().map(alteration).collect();
     let repeated = repeated(&alterations);
     let mut errors = Vec::with_capacity(resources.len());

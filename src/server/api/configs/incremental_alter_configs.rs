@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::broker_loggers;
 use super::config_resource::{Alteration, Kind, alter, invalid_request};
 use crate::api::Broker;
+use crate::api::request::access::Access;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, error_in};
 use crate::api::request::passed_on;
@@ -36,9 +37,10 @@ pub async fn handle(
         let answer = passed_on::by_leader(broker, context, &changes).await?;
         Some(answer.responses.into_iter().map(|one| error_in(one.error_code, one.error_message)).collect())
     };
+    let access = Access::of(broker, context);
     let errors = alter(
         broker,
-        context,
+        (context, &access),
         &request.resources,
         alteration,
         (prepare, after),
