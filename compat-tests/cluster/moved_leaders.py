@@ -53,6 +53,19 @@ class Writer:
         assert self.acknowledged and not lost, f"{len(lost)} of {len(self.acknowledged)} records are lost"
 
 
+@contextlib.contextmanager
+def lagging(follower: Node, writer: Writer, hang_s: float = 1) -> Iterator[None]:
+    """The follower stays in sync, but lacks the newest records until `hang_s` after the block has begun."""
+    pause(follower)
+    writer.write(50, padding_bytes=100_000)
+    wake = threading.Timer(hang_s, resume, [follower])
+    wake.start()
+    try:
+        yield
+    finally:
+        wake.join()
+
+
 def test_an_only_replica_moves_under_load_and_keeps_all_records() -> None:
     with Cluster(voters=1, outside=1, settings={"min.insync.replicas": 1}) as cluster:
         node = cluster.nodes[1]
@@ -86,14 +99,9 @@ def test_preferred_elections_under_load_keep_all_records() -> None:
         writer = Writer(controller)
         writer.write(10)
 
-        # The successor stays in sync for a while, but copies nothing.
         move(controller, [3, 2])
-        pause(cluster.nodes[3])
-        writer.write(50, padding_bytes=100_000)
-        wake = threading.Timer(1, resume, [cluster.nodes[3]])
-        wake.start()
-        tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=controller)
-        wake.join()
+        with lagging(cluster.nodes[3], writer):
+            tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=controller)
 
         with writer.writing():
             for replicas in [[2, 3], [3, 2]] * 3:
@@ -115,12 +123,8 @@ def elect_a_follower_that_hangs(hang_s: float, replicas: str, min_in_sync: int) 
         writer = Writer(controller)
         writer.write(10)
 
-        pause(follower)
-        writer.write(50, padding_bytes=100_000)
-        wake = threading.Timer(hang_s, resume, [follower])
-        wake.start()
-        tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=controller)
-        wake.join()
+        with lagging(follower, writer, hang_s):
+            tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=controller)
 
         assert "\tLeader: 3\t" in tool("topics", "--describe", "--topic", "records", node=controller)
         cluster.restart(away)
@@ -143,12 +147,8 @@ def test_a_leader_that_is_unregistered_while_it_runs_keeps_all_records() -> None
         writer = Writer(controller)
         writer.write(10)
 
-        pause(follower)
-        writer.write(50, padding_bytes=100_000)
-        wake = threading.Timer(1, resume, [follower])
-        wake.start()
-        tool("cluster", "unregister", "--id", leader.node_id, node=controller)
-        wake.join()
+        with lagging(follower, writer):
+            tool("cluster", "unregister", "--id", leader.node_id, node=controller)
 
         writer.check(controller)
 
@@ -178,13 +178,8 @@ def test_a_move_to_a_follower_that_lags_keeps_all_records() -> None:
         writer = Writer(controller)
         writer.write(10)
 
-        # The follower stays in sync for a while, but copies nothing.
-        pause(follower)
-        writer.write(50, padding_bytes=100_000)
-        wake = threading.Timer(1, resume, [follower])
-        wake.start()
-        move(controller, [3])
-        wake.join()
+        with lagging(follower, writer):
+            move(controller, [3])
 
         writer.check(controller)
 
