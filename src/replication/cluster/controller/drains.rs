@@ -78,7 +78,7 @@ impl Drains {
         let began = Instant::now();
         let deadline = began + undrained.patience();
         let mut reports = self.reports.subscribe();
-        // An older report proves nothing: a replica that has joined a small ISR since may lack acknowledged writes.
+        // Only a fresh report counts, so that no decision rests on one from a leader that has gone silent since.
         let has_drained = move |reports: &Reports, leader: &PartitionLeader| reports.get(leader) >= Some(&began);
 
         // While some leaders drain, further partitions can become ready for an election.
