@@ -49,20 +49,50 @@ pub(super) struct Folder {
 #[derive(Clone)]
 struct Mount {
     /// It may change when the drive is mounted again.
-    device: u64,
+    id: MountId,
     point: PathBuf,
 }
 
 impl Mount {
-    fn of(folder: &Path, device: u64) -> io::Result<Self> {
+    fn of(folder: &Path, id: MountId) -> io::Result<Self> {
         let mut point = folder.canonicalize()?;
         while let Some(parent) = point.parent()
-            && fs::metadata(parent)?.dev() == device
+            && MountId::of(parent)? == id
         {
             point.pop();
         }
-        Ok(Self { device, point })
+        Ok(Self { id, point })
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct MountId {
+    device: u64,
+    /// A bind mount may have the same device as the folder that it hides. Linux tells this number since 5.8.
+    number: Option<u64>,
+}
+
+impl MountId {
+    fn of(path: &Path) -> io::Result<Self> {
+        Ok(Self { device: fs::metadata(path)?.dev(), number: mount_number(path)? })
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn mount_number(path: &Path) -> io::Result<Option<u64>> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+
+    match statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID) {
+        Ok(found) => Ok((found.stx_mask & StatxFlags::MNT_ID.bits() != 0).then_some(found.stx_mnt_id)),
+        // An old kernel, or a container that forbids the call.
+        Err(Errno::NOSYS | Errno::PERM) => Ok(None),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn mount_number(_: &Path) -> io::Result<Option<u64>> {
+    Ok(None)
 }
 
 /// Locked while it is written.
@@ -151,13 +181,13 @@ impl Folder {
     /// The folder under a mount point may have an old copy of the bucket. What is written there is hidden later.
     fn check_mounted(&self) -> Result<(), Failure> {
         let failed = |error| self.failed("read", &error);
-        let device = fs::metadata(&self.root).map_err(failed)?.dev();
+        let id = MountId::of(&self.root).map_err(failed)?;
         let known = self.mount.lock().clone();
-        if known.as_ref().is_some_and(|known| known.device == device) {
+        if known.as_ref().is_some_and(|known| known.id == id) {
             return Ok(());
         }
 
-        let mount = Mount::of(&self.root, device).map_err(failed)?;
+        let mount = Mount::of(&self.root, id).map_err(failed)?;
         if let Some(known) = known.filter(|known| known.point != mount.point && known.point.starts_with(&mount.point)) {
             self.has_vanished.store(true, Ordering::Release);
             let point = known.point.display();
