@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::{Keeper, KeeperError};
 use crate::bucket::segment::{SEGMENTS, SegmentName};
+use crate::bucket::{Bucket, BucketError};
 use crate::cluster::metadata::owner::{BaseName, Owner, OwnerChange, Standing};
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{ClusterError, Decision, MetadataImage};
@@ -34,6 +35,11 @@ fn parse(text: &str) -> Option<BaseName> {
     let base =
         BaseName { generation: generation.parse().ok()?, round: round.parse().ok()?, writer: writer.parse().ok()? };
     (key(&base) == text).then_some(base)
+}
+
+pub(super) async fn list(bucket: &Bucket) -> Result<Vec<BaseName>, BucketError> {
+    let listed = bucket.objects().list(BASES).await?;
+    Ok(listed.iter().filter_map(|object| parse(&object.key)).collect())
 }
 
 /// Magic word, version, cluster id, CRC-32C.
@@ -100,8 +106,7 @@ impl Keeper {
     /// The caller holds `self.turn`, or the list could show a base that the metadata did not know yet.
     pub(super) async fn list_bases(&self) -> Result<Bases, KeeperError> {
         let image = self.cluster.image();
-        let listed = self.bucket.objects().list(BASES).await?;
-        let listed = listed.iter().filter_map(|object| parse(&object.key)).collect();
+        let listed = list(&self.bucket).await?;
         let mut bases = Bases::new(image.owner().clone(), listed, has_segments(&image));
         // Segments without a base are not ours to delete: somebody may be copying a bucket here.
         if bases.standing == Standing::Own && !bases.has_own() && self.finds_segment().await? {

@@ -115,7 +115,7 @@ impl Keeper {
         let differs = (standing.keeps_segments() && *self.bucket.sight.lock() == Sight::Lacks).then(|| Problem {
             what: "bucket_differs",
             sentence: "this node does not find what the quorum's leader has written to the bucket: it uploads nothing, and keeps all records on its disks".to_owned(),
-            advice: "give all nodes the same ottla.bucket.url and endpoint; with file://, they must all see the same folder",
+            advice: "give all nodes the same ottla.bucket.url and endpoint; with file://, they must all see the same folder. Keep both buckets until `ottla bucket check` misses nothing",
         });
         let waits = self.waits_since.lock().filter(|since| since.elapsed() >= BASE_TIME).map(|_| Problem {
             what: "bucket_unconfirmed",

@@ -1,4 +1,5 @@
-//! Each node looks for the newest base with its own URL, which may differ from the keeper's.
+//! Each node looks for every new base with its own URL, which may differ from the keeper's. One look is not enough: the
+//! next keeper may use a copy of the bucket.
 
 use tokio::time::{Instant, sleep};
 
@@ -26,7 +27,7 @@ impl Keeper {
             if !image.owner().standing.keeps_segments() {
                 self.failures.note(Duty::Sight, None);
             } else if let Some(base) = image.owner().confirmed
-                && !has_recent_base(&self.bucket, &image, self.cluster.node_id())
+                && *self.bucket.sight.lock() != (Sight::Has { round: base.round })
                 && last.is_none_or(|(tried, at)| tried != base || at.elapsed() >= self.retry_pause())
             {
                 self.look_for(base).await;
@@ -46,12 +47,12 @@ impl Keeper {
 
     async fn look_for(&self, base: BaseName) {
         let found = self.bucket.objects().get(&bases::key(&base), 0..1).await;
-        let is_newest = self.cluster.image().owner().confirmed == Some(base);
+        let is_replaced = matches!(found, Err(BucketError::Missing { .. })) && self.is_replaced(base).await;
         let mut sight = self.bucket.sight.lock();
         let mut failure = None;
         match found {
             Ok(_) | Err(BucketError::Damaged { .. }) => *sight = Sight::Has { round: base.round },
-            Err(BucketError::Missing { .. }) if is_newest => *sight = Sight::Lacks,
+            Err(BucketError::Missing { .. }) if !is_replaced => *sight = Sight::Lacks,
             Err(BucketError::Missing { .. }) => {}
             Err(error) => {
                 if *sight == Sight::NotLooked {
@@ -60,6 +61,19 @@ impl Keeper {
                 failure = Some(error.into());
             }
         }
-        self.failures.note(Duty::Sight, failure.as_ref());
+        drop(sight);
+
+        // Without an answer, an earlier base still counts.
+        let may_go_on = has_recent_base(&self.bucket, &self.cluster.image(), self.cluster.node_id());
+        self.failures.note(Duty::Sight, failure.as_ref().filter(|_| !may_go_on));
+    }
+
+    /// Whether the keeper may have deleted this base because it has written a later one. This node's metadata may lag, so
+    /// a node that uploads also asks the bucket before it stops.
+    async fn is_replaced(&self, base: BaseName) -> bool {
+        let has_seen_one = matches!(*self.bucket.sight.lock(), Sight::Has { .. });
+        let is_later = |other: &BaseName| other.writer == base.writer && other.round > base.round;
+        let lists_later = has_seen_one && bases::list(&self.bucket).await.is_ok_and(|all| all.iter().any(is_later));
+        lists_later || self.cluster.image().owner().confirmed != Some(base)
     }
 }

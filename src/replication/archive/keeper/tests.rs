@@ -233,7 +233,8 @@ async fn what_the_metadata_frees_is_deleted_without_a_sweep() {
         node.trim_to(segments[oldest]).await;
         sleep(2 * INTERVAL).await;
         assert_eq!(within(&bucket, SEGMENTS), [vec![stray.clone()], keys(&segments[oldest..])].concat());
-        assert_eq!(node.objects.requests().gets - before.gets, gets);
+        let after = node.objects.requests();
+        assert_eq!(after.gets - before.gets, gets + after.puts - before.puts, "the footers, and each new base");
     }
     node.change(2715, ArchiveChange::Trim(None)).await;
     sleep(2 * INTERVAL).await;
@@ -512,6 +513,36 @@ async fn a_broker_with_another_url_neither_uploads_nor_evicts() {
     let other = Node { keeper: Keeper::new(cluster, bucket, config, &Registry::new()), objects, tasks: JoinSet::new() };
     let _ = timeout(INTERVAL, other.keeper.watch_own_url()).await;
     assert_eq!((other.problems(), other.rights()), (vec!["bucket_differs"], (false, false)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_broker_stops_when_the_keeper_writes_to_another_bucket() {
+    let (_, node, _) = with_segments(1).await;
+    let (cluster, config) = (Arc::clone(&node.keeper.cluster), Arc::clone(&node.keeper.config));
+    let objects = Arc::new(MemoryBucket::default());
+    let bucket = Bucket::new(objects.clone(), "test-cluster".into(), Arc::clone(&config));
+    let other = Node { keeper: Keeper::new(cluster, bucket, config, &Registry::new()), objects, tasks: JoinSet::new() };
+    let newest = || node.image().owner().confirmed.unwrap();
+    let look = async || {
+        let _ = timeout(INTERVAL, other.keeper.watch_own_url()).await;
+        (other.problems(), other.rights())
+    };
+    other.objects.put(&bases::key(&newest()), vec![RECORDS.into()]).await.unwrap();
+    assert_eq!(look().await, (vec![], (true, true)));
+
+    node.add(1).await;
+    sleep(INTERVAL).await;
+    other.objects.set_faults(Faults::OUTAGE);
+    assert_eq!(look().await, (vec![], (true, true)), "an outage says nothing about the bucket");
+    other.objects.set_faults(Faults::default());
+
+    let mut later = newest();
+    later.round += 100;
+    other.objects.put(&bases::key(&later), vec![RECORDS.into()]).await.unwrap();
+    assert_eq!(look().await, (vec![], (true, true)), "its metadata only lags");
+
+    other.objects.remove(&bases::key(&later));
+    assert_eq!(look().await, (vec!["bucket_differs"], (false, false)));
 }
 
 #[tokio::test(start_paused = true)]
