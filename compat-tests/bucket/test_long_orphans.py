@@ -102,3 +102,27 @@ def test_a_rebuild_does_not_count_on_a_duplicate_that_a_paused_garbage_collector
         (folder.root / duplicate).unlink(missing_ok=True)
         site.start_again()
         topic.check(range(KEPT, KEPT + 10))
+
+
+@Schedule(seconds=12)
+def test_a_rebuild_does_not_count_on_a_duplicate_of_an_object_whose_name_is_lost_too(folder: FolderStore) -> None:
+    with Site(folder) as site:
+        topic = site.create("letters", {"segment.ms": 1})
+        fill(topic, KEPT, range(0, 12, 2))
+        keys = topic.segments(folder)
+        site.node.kill()
+
+        duplicate = f"{keys[1][:-16]}{7:016x}"
+        folder.put(duplicate, folder.get(keys[1]))
+        for key in [keys[1], *keys[-2:]]:
+            folder.delete(key)
+        site.start_again({"log.local.retention.ms": 1})
+        topic.until_evicted(12)
+
+        # The paused garbage collector goes on.
+        site.node.kill()
+        (folder.root / duplicate).unlink(missing_ok=True)
+        assert keys[0] in folder.sizes(), "the rebuild has copied an object that later ones follow"
+        site.start_again()
+        site.bucket("check")
+        topic.check(range(KEPT, KEPT + 12))

@@ -32,6 +32,8 @@ const NEAREST_ANCESTORS: usize = 64;
 pub(super) struct Orphans {
     /// The latest uploads first.
     pub usable: Vec<Segment>,
+    /// Those that may be repeated uploads of segments that no footer names any more. Each by its [`Segment::random`].
+    pub possible_duplicates: BTreeSet<u64>,
     /// Those that only today's evidence keeps out. A new chain or a claim may remove that evidence.
     refused: Vec<Segment>,
     /// Those that disagree with each other. A person can end that by moving the wrong ones away.
@@ -133,7 +135,8 @@ impl Search<'_> {
         self.guard_reserved_holes(&mut orphans, &awaited);
         let (beaten, tied) = self.compare_with_each_other(&orphans).await?;
 
-        let mut found = Orphans { awaited, ..Orphans::default() };
+        let possible_duplicates = self.possible_duplicates(&orphans, &holes);
+        let mut found = Orphans { awaited, possible_duplicates, ..Orphans::default() };
         for orphan in orphans.iter().filter(|orphan| orphan.has_same_epochs) {
             let segment = orphan.segment;
             let is_refused = !orphan.is_candidate() || beaten.contains(&segment.random);
@@ -158,6 +161,29 @@ impl Search<'_> {
             self.refuse_other_uploads(&orphans, &holes, &mut found);
         }
         Ok(found)
+    }
+
+    /// An upload follows only committed segments, and those of its own number. So an orphan that no later upload follows
+    /// may never have been in the chain. The garbage collector frees such a one only for segments with all its offsets.
+    fn possible_duplicates(&self, orphans: &[Orphan], holes: &[Segment]) -> BTreeSet<u64> {
+        let mut duplicates = BTreeSet::new();
+        let Some(chain) = self.chain.filter(|chain| chain.whole.is_none()) else { return duplicates };
+
+        // The highest number of the orphans that follow each one.
+        let mut followed_in = BTreeMap::<u64, u64>::new();
+        for Orphan { segment, ancestors, .. } in orphans.iter().rev() {
+            let highest = followed_in.get(&segment.random).map_or(segment.number, |number| segment.number.max(*number));
+            for ancestor in ancestors {
+                let number = followed_in.entry(*ancestor).or_default();
+                *number = highest.max(*number);
+            }
+
+            let fills_hole = holes.iter().any(|hole| overlaps(hole, &segment.offsets()));
+            if highest == segment.number && segment.end_offset <= chain.end_offset() && !fills_hole {
+                duplicates.insert(segment.random);
+            }
+        }
+        duplicates
     }
 
     /// A compacted log is uploaded anew before it evicts. The objects of earlier chains are **outdated**: they may have

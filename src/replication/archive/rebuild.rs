@@ -291,7 +291,8 @@ impl Rebuild<'_> {
                 segment.random = orphans.reservation(&segment.offsets()).unwrap_or(NOT_RESERVED);
             }
             let is_linked = segments.len() + LINKED_SEGMENTS >= entries.len();
-            if !entry.is_lost && (is_linked || entry.was_duplicate) {
+            let may_be_deleted = entry.was_duplicate || orphans.possible_duplicates.contains(&segment.random);
+            if !entry.is_lost && (is_linked || may_be_deleted) {
                 segment = self.relink(segment, &segments).await?;
             }
             segments.push(segment);
