@@ -1,10 +1,10 @@
-"""A former replica that has waited for the bucket does not trust what it knew before the wait."""
+"""A former replica that has waited for the bucket does not trust what it knew before the wait. A removal waits with it."""
 
-from kit import Site
+from kit import EARLIEST_LOCAL, Site, same
 from nodes import eventually
 from runner import Schedule
 from stores import FolderStore
-from test_last_copies import WARM, fill, spoil_disk
+from test_last_copies import WARM, fill, spoil_disk, until_intact
 from test_replicas import until_in_sync
 
 
@@ -37,3 +37,34 @@ def test_a_waiting_former_replica_stays_if_the_leader_is_damaged_meanwhile(folde
         site.reassign(topic, [1, 2])
         until_in_sync(topic, {1, 2})
         topic.check(range(110))
+
+
+@Schedule(seconds=15)
+def test_a_removal_waits_for_a_former_replica_whose_object_is_lost(folder: FolderStore) -> None:
+    with Site(folder, outside=1) as site:
+        former = site.nodes[2]
+        topic = site.create("letters", WARM, replicas="2")
+        fill(topic, 3)
+        site.reassign(topic, [1, 2])
+        until_in_sync(topic, {1, 2})
+
+        same(former.stop(), 0)
+        until_in_sync(topic, {1})
+        same(topic.offset(EARLIEST_LOCAL), 300)
+        site.reassign(topic, [1])
+        eventually("the replica is removed", lambda: topic.described()["Partitions"][0]["ReplicaNodes"] == [1])
+        folder.delete(topic.segments(folder)[0])
+        site.restart(former)
+
+        removed = "is removed from the cluster and idles"
+        site.tool("nodes", "remove", 2)
+        eventually("it waits or is removed", lambda: removed in former.log or "the bucket has lost" in site.tool("nodes"))
+        assert removed not in former.log, "the node with the last copy is removed"
+
+        site.tool("nodes", "remove", 2, "--cancel")
+        site.reassign(topic, [1, 2])
+        until_intact(site)
+        until_in_sync(topic, {1, 2})
+        site.tool("nodes", "remove", 2, "--fewer-replicas", "--wait")
+        former.kill()
+        topic.check(range(300))

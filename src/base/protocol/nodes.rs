@@ -70,7 +70,8 @@ pub enum NodesChange {
 pub struct Consent {
     /// `--fewer-replicas`: partitions lose a replica if too few brokers remain.
     pub fewer_replicas: bool,
-    /// `--lose-records`: partitions go on without the records that only this node has, while it is down.
+    /// `--lose-records`: partitions go on without the records that only this node has, while it is down. The removal
+    /// does not wait for its strays either.
     pub lose_records: bool,
 }
 

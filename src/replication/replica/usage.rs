@@ -1,4 +1,5 @@
 //! Tells the active controller how full this broker is, and how large its replicas are. The planner needs both.
+//! A leaving broker also tells whether it may have a last copy, because its removal waits for that.
 
 use arc_swap::ArcSwap;
 use std::collections::BTreeSet;
@@ -8,8 +9,9 @@ use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use super::{Partition, ReplicaManager};
-use crate::cluster::Cluster;
 use crate::cluster::decide::plan::{FULL_PERCENT, Usage};
+use crate::cluster::decide::strays::{self, StrayReport};
+use crate::cluster::{Cluster, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::protocol::nodes::DiskUse;
 use crate::store::Health;
@@ -39,15 +41,19 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
             continue;
         }
 
+        let is_emptied = strays::is_emptied(&image, cluster.node_id());
         let is_cheap = active_brokers > 1 && image.partition_count() <= FEW_PARTITIONS;
-        let is_busy = image.balancer_moves().next().is_some() || is_cheap;
+        let is_busy = image.balancer_moves().next().is_some() || is_cheap || is_emptied;
         if !is_busy && reported_in == situation && reported_at.elapsed() < IDLE_INTERVAL {
             continue;
         }
 
         let space_bytes = replicas.archiving().space_bytes().or((began.elapsed() > MEASURED_WITHIN).then_some(0));
         let Some(space_bytes) = space_bytes else { continue };
-        let usage = measure(&replicas, &config.load_full(), space_bytes);
+        let mut usage = measure(&replicas, &config.load_full(), space_bytes);
+        if is_emptied {
+            usage.strays = stray_report(&replicas, &cluster, &image).await;
+        }
         match cluster.report_usage(usage).await {
             Ok(()) => {
                 reported_at = Instant::now();
@@ -56,6 +62,18 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
             Err(error) => debug!(%error, "cannot tell the controller how full the disks are"),
         }
     }
+}
+
+async fn stray_report(replicas: &ReplicaManager, cluster: &Cluster, image: &MetadataImage) -> Option<StrayReport> {
+    // Until then, the replicas that have just left may not be strays yet.
+    cluster.wait_published(image.offset()).await;
+
+    let broker_epoch = image.broker(cluster.node_id())?.epoch;
+    let doubts = replicas.doubted_strays(image);
+    if doubts.iter().any(|(_, doubt)| doubt.awaits_check()) {
+        replicas.check_strays_soon();
+    }
+    Some(StrayReport { broker_epoch, doubts })
 }
 
 /// What a disk must keep of a replica. The rest is in the bucket, and can be evicted.
@@ -97,5 +115,5 @@ fn measure(replicas: &ReplicaManager, config: &BrokerConfig, space_bytes: u64) -
         .iter()
         .filter(|one| one.store.health() == Health::Writable && !config.is_cordoned(one.store.path()));
     let room_bytes = open.map(|one| one.room_bytes_below(FULL_PERCENT) + evictable_bytes).max();
-    Usage { disk, room_bytes, sizes, damaged, has_bucket: replicas.bucket().is_some() }
+    Usage { disk, room_bytes, sizes, damaged, has_bucket: replicas.bucket().is_some(), strays: None }
 }

@@ -2,6 +2,7 @@
 //! `BALANCE_SEEDS` sets the number of histories, and `CLUSTER_SEED` repeats one.
 
 use super::*;
+use crate::cluster::decide::strays::is_emptied;
 use crate::cluster::metadata::balance::NodeMark;
 use crate::protocol::nodes::{ChangeNodes, Consent, NodesChange, Verdict};
 use crate::replica::usage;
@@ -32,6 +33,19 @@ pub fn start(process: &Process, config: &Arc<ArcSwap<BrokerConfig>>) {
     let mut tasks = tasks.lock();
     tasks.spawn(life.run(usage::report(Arc::clone(replicas), Arc::clone(cluster), Arc::clone(config))));
     tasks.spawn(life.run(Arc::clone(cluster).keep_balanced(Arc::clone(config), drop_check)));
+    tasks.spawn(life.run(remove_strays_to_leave(Arc::clone(replicas), Arc::clone(cluster))));
+}
+
+/// A removal waits for that.
+async fn remove_strays_to_leave(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>) {
+    loop {
+        replicas.next_suspension().await;
+        let image = cluster.image();
+        if is_emptied(&image, cluster.node_id()) {
+            // If a disk has failed, the next report asks for another round.
+            let _ = replicas.remove_strays(&image, 0, 1000).await;
+        }
+    }
 }
 
 async fn ask(node: Arc<Cluster>, change: NodesChange) -> Option<Verdict> {

@@ -7,12 +7,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cluster::decide::plan::{Facts, Usage};
+use crate::cluster::decide::strays::{self, StrayReport, StrayReports};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::protocol::nodes::PlanSummary;
 use crate::types::BrokerId;
 
 /// Brokers report at least every 10 s.
 const REPORT_COUNTS_FOR: Duration = Duration::from_secs(60);
+
+/// A leaving broker without replicas reports every second.
+const STRAY_REPORT_COUNTS_FOR: Duration = Duration::from_secs(5);
 
 /// Nodes often come in groups. To spread the load after the first of them would copy replicas twice.
 const SETTLES_AFTER: Duration = Duration::from_secs(5);
@@ -22,6 +26,7 @@ pub struct Observations {
     /// Since when this node has been the active controller.
     since: Option<Instant>,
     reports: BTreeMap<BrokerId, (Instant, Arc<Usage>)>,
+    strays: BTreeMap<BrokerId, (Instant, Arc<StrayReport>)>,
     last_active_at: BTreeMap<BrokerId, Instant>,
     without_room_since: BTreeMap<BrokerId, Instant>,
     active: BTreeSet<BrokerId>,
@@ -33,7 +38,12 @@ pub struct Observations {
 }
 
 impl Observations {
-    pub fn note_usage(&mut self, id: BrokerId, usage: Usage) {
+    pub fn note_usage(&mut self, id: BrokerId, mut usage: Usage) {
+        match usage.strays.take() {
+            Some(report) => self.strays.insert(id, (Instant::now(), Arc::new(report))),
+            None => self.strays.remove(&id),
+        };
+
         if usage.room_bytes.is_some_and(|bytes| bytes > 0) {
             self.without_room_since.remove(&id);
         } else {
@@ -46,6 +56,10 @@ impl Observations {
         let now = Instant::now();
         self.since.get_or_insert(now);
         self.reports.retain(|id, (at, _)| image.is_active(*id) && at.elapsed() < REPORT_COUNTS_FOR);
+        // Findings stay while their broker is down, or a restart would complete its removal.
+        self.strays.retain(|id, (at, report)| {
+            strays::is_emptied(image, *id) && (report.has_findings() || at.elapsed() < STRAY_REPORT_COUNTS_FOR)
+        });
 
         let active: BTreeSet<BrokerId> = image.brokers().filter(|one| one.is_active()).map(|one| one.id).collect();
         self.last_active_at.extend(active.iter().map(|id| (*id, now)));
@@ -57,6 +71,10 @@ impl Observations {
 
     pub fn has_all_reports(&self) -> bool {
         self.active.iter().all(|id| self.reports.contains_key(id))
+    }
+
+    pub fn stray_reports(&self) -> StrayReports {
+        self.strays.iter().map(|(id, (_, report))| (*id, Arc::clone(report))).collect()
     }
 
     pub fn is_settled(&self) -> bool {
@@ -76,6 +94,7 @@ impl Observations {
     pub fn facts(&self, image: &MetadataImage, dead_after: Duration) -> Facts {
         let mut dead = image.brokers_and_hosts();
         dead.retain(|id| self.is_down_for(*id, dead_after) && image.hold(*id).is_none());
-        Facts { usage: self.reports.iter().map(|(id, (_, usage))| (*id, Arc::clone(usage))).collect(), dead }
+        let usage = self.reports.iter().map(|(id, (_, usage))| (*id, Arc::clone(usage))).collect();
+        Facts { usage, dead, strays: self.stray_reports() }
     }
 }

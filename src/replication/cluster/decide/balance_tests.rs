@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::plan::{Facts, Plan, Step, Usage, plan};
 use super::restarts::QuorumView;
+use super::strays::{Doubt, StrayReport};
 use super::{Randomness, SeededRandomness, brokers, growth, moves, nodes, shrinking};
 use crate::cluster::fixtures::broker;
 use crate::cluster::metadata::apply::apply;
@@ -29,6 +30,8 @@ struct Model {
     sizes: BTreeMap<TopicIdPartition, u64>,
     budgets: BTreeMap<BrokerId, u64>,
     dead: BTreeSet<BrokerId>,
+    /// In the place of a broker's report that it has no last copy.
+    strays: BTreeMap<BrokerId, StrayReport>,
     quorum: QuorumView,
     random: SeededRandomness,
 }
@@ -41,6 +44,7 @@ impl Model {
             sizes: BTreeMap::new(),
             budgets: BTreeMap::new(),
             dead: BTreeSet::new(),
+            strays: BTreeMap::new(),
             quorum: QuorumView { controllers: [0].into(), ..QuorumView::default() },
             random: SeededRandomness::new(seed),
         };
@@ -111,7 +115,12 @@ impl Model {
         }
 
         usage.retain(|id, _| self.image.is_active(*id));
-        Facts { usage: usage.into_iter().map(|(id, usage)| (id, Arc::new(usage))).collect(), dead: self.dead.clone() }
+        let usage = usage.into_iter().map(|(id, usage)| (id, Arc::new(usage))).collect();
+
+        let clean =
+            self.image.brokers().map(|one| (one.id, StrayReport { broker_epoch: one.epoch, doubts: Vec::new() }));
+        let strays = clean.chain(self.strays.clone()).map(|(id, report)| (id, Arc::new(report))).collect();
+        Facts { usage, dead: self.dead.clone(), strays }
     }
 
     fn plan(&self) -> Plan {
@@ -159,7 +168,7 @@ impl Model {
             let running: Vec<_> = self.image.balancer_moves().collect();
             if begun.is_empty() && running.is_empty() {
                 self.apply(&moves::prefer(&self.image, &self.image, &self.plan().leaders, true));
-                self.apply(&nodes::complete_removals(&self.image, &self.quorum).records);
+                self.apply(&nodes::complete_removals(&self.image, &self.quorum, &self.facts().strays).records);
                 self.apply(&growth::grow(&self.image, &growth::Hosts::default(), 1).records);
                 return taken;
             }

@@ -44,6 +44,7 @@ pub mod rewinds;
 pub mod schemas;
 pub mod scram;
 pub mod shrinking;
+pub mod strays;
 pub mod tails;
 #[cfg(test)]
 mod tests;

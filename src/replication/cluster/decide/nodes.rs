@@ -6,6 +6,7 @@ use super::placement::usable_brokers;
 use super::plan::obstacles::{Cause, name_partitions};
 use super::plan::{Facts, plan, summary};
 use super::restarts::{self, QuorumView, unknown_node};
+use super::strays::{self, StrayReports};
 use super::{Decision, brokers, forgotten_replicas, growth, moves};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::balance::{BALANCE_ENABLE, BalanceChange, NodeMark, WantedFactor};
@@ -203,6 +204,11 @@ fn remove(
         if let Some(awaited) = forgotten_replicas::awaited(image, id).filter(|_| !consent.lose_records) {
             return Err(format!("{awaited}. Start it, or give its records up with --lose-records."));
         }
+        if !consent.lose_records && image.broker(id).is_some_and(|broker| !broker.is_active()) {
+            warnings.push(format!(
+                "Node {id} is down, so it cannot check whether a former replica on it is a last copy. If its disk still works, start it."
+            ));
+        }
         records.push(BalanceChange::Mark { id, mark: Some(NodeMark::Leaving(consent)) }.into());
     }
     if records.is_empty() {
@@ -277,11 +283,18 @@ fn start_empty(image: &MetadataImage, ids: &BTreeSet<BrokerId>, warnings: &mut V
     records
 }
 
-/// Unregisters the leaving nodes that have no replicas and no vote any more. The reply names them.
-pub fn complete_removals(image: &MetadataImage, quorum: &QuorumView) -> Decision<Vec<BrokerId>> {
+/// Unregisters the leaving nodes that have no replicas, no vote and no last copy any more. The reply names them.
+pub fn complete_removals(
+    image: &MetadataImage,
+    quorum: &QuorumView,
+    reports: &StrayReports,
+) -> Decision<Vec<BrokerId>> {
     let mut decision = Decision::unchanged(Vec::new());
     for (id, mark) in image.node_marks() {
         if mark == NodeMark::Removed || quorum.voters.contains(&id) || image.hosts_replicas(id) {
+            continue;
+        }
+        if strays::hold_up(image, reports, id) {
             continue;
         }
 

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::strays::{StrayReport, StrayReports};
 use crate::cluster::metadata::balance::Move;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::record::PartitionState;
@@ -42,6 +43,8 @@ pub struct Usage {
     pub damaged: BTreeSet<TopicIdPartition>,
     /// Whether it has `ottla.bucket.url`.
     pub has_bucket: bool,
+    /// Only from a leaving broker without replicas.
+    pub strays: Option<StrayReport>,
 }
 
 impl Usage {
@@ -57,6 +60,7 @@ pub struct Facts {
     pub usage: BTreeMap<BrokerId, Arc<Usage>>,
     /// Brokers that have been down for `ottla.balance.dead.ms`.
     pub dead: BTreeSet<BrokerId>,
+    pub strays: StrayReports,
 }
 
 impl Facts {

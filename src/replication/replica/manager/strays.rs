@@ -16,6 +16,9 @@
 //! Disks and objects fail while a stray waits. So a handover counts only if the stray can go at once, and checks that
 //! had a long pause are repeated. A lone leader must also answer just before the deletion.
 //!
+//! A leaving broker also checks the strays that it does not delete yet, because its removal waits until each has another
+//! copy (`cluster/decide/strays.rs`).
+//!
 //! Callers pass an image that contains everything that was committed before the start, so no partition in use is
 //! touched.
 
@@ -30,6 +33,7 @@ use super::super::rows::{self, CREATED_AT, SECOND_COPY, STRAY_KEPT, STRAY_SINCE,
 use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
 use crate::bucket::BucketError;
 use crate::client::calls::CallError;
+use crate::cluster::decide::strays::{Doubt, is_emptied};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::peers::brokers::Brokers;
 use crate::replica::scrub::{Scrub, Scrubbed};
@@ -54,6 +58,8 @@ pub(super) struct Stray {
     checks: Checks,
     /// Whether the log has said that it stays, because of an unclean election or the leader's damage.
     is_reported: bool,
+    /// What the last complete round of checks has found. `None` before the first.
+    has_other_copy: Option<bool>,
 }
 
 /// What this broker has seen of the other copies of a stray's records.
@@ -67,6 +73,8 @@ struct Checks {
     scrubbed_end: i64,
     /// Which leader that was.
     scrubbed_by: Option<BrokerId>,
+    /// Whether the leader's last answer was that its records are damaged.
+    is_leader_damaged: bool,
     /// When a handover ended, which has checked the replicas that stay.
     handed_over_at: Option<Instant>,
     /// When one of the two ends last moved.
@@ -99,7 +107,7 @@ impl Checks {
 
 impl Stray {
     fn new(since_ms: i64, is_over: bool) -> Self {
-        Self { since_ms, is_over, checks: Checks::default(), is_reported: false }
+        Self { since_ms, is_over, checks: Checks::default(), is_reported: false, has_other_copy: None }
     }
 
     pub(super) fn lost_offset(self) -> Option<i64> {
@@ -289,6 +297,7 @@ impl ReplicaManager {
             match brokers.call(leader, &Scrub { id, offsets: unread.clone() }).await {
                 Ok(Scrubbed::IntactBelow(offset)) => unread.start = offset,
                 Ok(Scrubbed::Damaged) => {
+                    self.change_checks(&id, |checks| checks.is_leader_damaged = true);
                     self.report_damaged_leader(image, &id);
                     return false;
                 }
@@ -302,6 +311,7 @@ impl ReplicaManager {
             self.change_checks(&id, |checks| {
                 checks.scrubbed_end = unread.start;
                 checks.scrubbed_by = Some(leader);
+                checks.is_leader_damaged = false;
                 checks.note_advance();
             });
         }
@@ -488,6 +498,73 @@ impl ReplicaManager {
         self.found.read().values().filter(|found| found.stray.is_some()).count()
     }
 
+    /// The strays that may be the last copy of their records. Blocks.
+    pub fn doubted_strays(&self, image: &MetadataImage) -> Vec<(TopicIdPartition, Doubt)> {
+        self.strays().iter().filter_map(|found| Some((found.row.id, self.doubt(image, found)?))).collect()
+    }
+
+    /// Ends the wait in [`Self::next_suspension`].
+    pub fn check_strays_soon(&self) {
+        self.has_suspended.notify_one();
+    }
+
+    fn strays(&self) -> Vec<Found> {
+        self.found.read().values().filter(|found| found.stray.is_some()).cloned().collect()
+    }
+
+    fn doubt(&self, image: &MetadataImage, found: &Found) -> Option<Doubt> {
+        let PartitionRow { id, log_start_offset, log_end_offset, .. } = found.row;
+        let stray = found.stray?;
+        if log_start_offset == log_end_offset || image.was_deleted(&id.topic_id) {
+            return None;
+        }
+
+        // No check compares the records, and a stray that was kept in a restore may have newer ones than the leader.
+        let may_be_newer = !stray.is_over && image.was_restored_after(-1);
+        match stray.has_other_copy {
+            _ if !accounts_for(image, &id) => Some(Doubt::Forgotten),
+            _ if is_offline(image, &id) => Some(Doubt::NoLeader),
+            _ if may_be_newer || self.has_missed_rewind(image, found) => Some(Doubt::MissedRewind),
+            Some(true) => None,
+            _ if stray.checks.has_last_copy => Some(Doubt::LostObject),
+            _ if stray.checks.is_leader_damaged => Some(Doubt::DamagedLeader),
+            Some(false) => Some(Doubt::Unanswered),
+            None => Some(Doubt::Unchecked),
+        }
+    }
+
+    /// Whether the stray could go now. Remembers the answer for [`Self::doubted_strays`].
+    async fn check(&self, image: &MetadataImage, found: &Found) -> bool {
+        let id = &found.row.id;
+        let has_other_copy = self.has_other_copy(image, found).await;
+        if has_other_copy && self.has_changed_since(image, id) {
+            self.check_strays_soon();
+            return false;
+        }
+
+        self.change_stray(id, |stray| stray.has_other_copy = Some(has_other_copy));
+        has_other_copy
+    }
+
+    /// A removal does not wait for the delay of a stray, only for its checks. These count until it ends or is cancelled.
+    async fn check_for_removal(&self, image: &MetadataImage, is_checked: impl Fn(&Found) -> bool) {
+        if !is_emptied(image, self.options.broker_id) {
+            let mut all = self.found.write();
+            all.values_mut().filter_map(|found| found.stray.as_mut()).for_each(|stray| stray.has_other_copy = None);
+            return;
+        }
+
+        for found in self.strays().iter().filter(|found| !is_checked(found)) {
+            let can_pass = matches!(
+                self.doubt(image, found),
+                Some(Doubt::Unchecked | Doubt::Unanswered | Doubt::LostObject | Doubt::DamagedLeader)
+            );
+            if can_pass && !self.may_get_back(image, &found.row.id) {
+                self.check(image, found).await;
+            }
+        }
+    }
+
     /// Removes strays that were set aside at least `delay_ms` ago, if the metadata has surely seen their end.
     pub async fn remove_strays(&self, image: &MetadataImage, now_ms: i64, delay_ms: i64) -> Result<usize, StoreError> {
         self.newest_copies.retry();
@@ -511,14 +588,7 @@ impl ReplicaManager {
                 self.report_missed_rewind(image, id);
                 continue;
             }
-            if !self.has_other_copy(image, stray).await {
-                continue;
-            }
-            if self.has_changed_since(image, id) {
-                self.has_suspended.notify_one();
-                continue;
-            }
-            if !self.forget_stray(stray) {
+            if !self.check(image, stray).await || !self.forget_stray(stray) {
                 continue;
             }
             removed += 1;
@@ -531,6 +601,8 @@ impl ReplicaManager {
             submit_and_wait(store, vec![Write::Delete { local_id: stray.row.local_id }]).await?;
             info!(partition = %id, log_dir = %store.path().display(), "removed a partition that had been set aside");
         }
+
+        self.check_for_removal(image, is_due).await;
         Ok(removed)
     }
 
@@ -550,10 +622,13 @@ impl ReplicaManager {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{World, created};
+    use super::super::tests::{World, created, with_a_record};
     use super::{Checks, LONGEST_PAUSE};
+    use crate::cluster::decide::strays::Doubt;
+    use crate::cluster::metadata::balance::{BalanceChange, NodeMark};
     use crate::cluster::metadata::format::FEATURE;
-    use crate::cluster::metadata::record::Record;
+    use crate::cluster::metadata::record::{NO_LEADER, PartitionState, Record};
+    use crate::protocol::nodes::Consent;
     use crate::store::{LocalId, PartitionRow};
     use crate::types::TopicIdPartition;
     use tokio::time::{Instant, advance};
@@ -664,6 +739,27 @@ mod tests {
             assert_eq!(world.replicas.remove_strays(&world.image, 0, DAY_MS).await, Ok(removed));
         }
         assert!(world.stored(0).iter().all(|id| id.topic_id != deleted));
+    }
+
+    #[tokio::test]
+    async fn a_leaving_broker_doubts_a_stray_until_it_is_checked_and_not_for_its_delay() {
+        let mut world = World::new(1);
+        let id = with_a_record(&mut world).await.id();
+        let moved = |epoch, leader| {
+            let state = PartitionState::new([2].into_iter().collect(), [2].into_iter().collect()).unwrap();
+            let state = PartitionState { leader, leader_epoch: epoch, partition_epoch: epoch, ..state };
+            Record::PartitionChanged { topic_id: id.topic_id, partition: 0, state }
+        };
+        let leaving = BalanceChange::Mark { id: 1, mark: Some(NodeMark::Leaving(Consent::default())) };
+        let level = Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 };
+        world.miss(&[level, moved(1, NO_LEADER), leaving.into()]);
+        assert_eq!(restart(&mut world, 0).await, (1, 0));
+        assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::NoLeader)]);
+
+        world.follow(&[moved(2, 2)]).await;
+        assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::Unchecked)]);
+        assert_eq!(world.replicas.remove_strays(&world.image, 0, DAY_MS).await, Ok(0));
+        assert_eq!(world.replicas.doubted_strays(&world.image), []);
     }
 
     #[tokio::test]

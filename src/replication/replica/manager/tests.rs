@@ -250,7 +250,7 @@ fn append(partition: &Partition) -> Result<OffsetWait, ReplicaError> {
 }
 
 /// A partition with one record in the first log directory.
-async fn with_a_record(world: &mut World) -> Arc<Partition> {
+pub(super) async fn with_a_record(world: &mut World) -> Arc<Partition> {
     let topic = Uuid::new_v4();
     world.follow(&[created(topic, "topic", 1)]).await;
     let partition = world.replicas.hosted(topic, 0).unwrap();

@@ -85,7 +85,7 @@ pub(super) struct Removal {
     /// Lower replication factors if too few brokers remain.
     #[arg(long)]
     fewer_replicas: bool,
-    /// For a node that is down for good: give up the records that only it has.
+    /// Give up the records that only this node has: in former replicas, or in all if it is down for good.
     #[arg(long)]
     lose_records: bool,
 }

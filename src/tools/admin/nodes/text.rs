@@ -41,9 +41,15 @@ pub fn plan(plan: &PlanSummary) -> String {
 /// What a command with `--wait` waits for.
 pub fn progress(state: &NodesState) -> String {
     let mut lines = vec![totals(&state.plan)];
-    let only_votes = |node: &&NodeState| node.status == NodeStatus::Leaving && node.replicas == 0 && node.is_voter;
+    let is_emptied = |node: &&NodeState| node.status == NodeStatus::Leaving && node.replicas == 0;
 
-    lines.extend(state.nodes.iter().filter(only_votes).map(|node| format!("Node {} is still a voter.", node.id)));
+    for node in state.nodes.iter().filter(is_emptied) {
+        if node.is_voter {
+            lines.push(format!("Node {} is still a voter.", node.id));
+        } else if node.is_broker && node.is_running {
+            lines.push(format!("Node {} checks that its former replicas have other copies.", node.id));
+        }
+    }
     lines.extend(state.plan.obstacles.iter().cloned());
     lines.join("\n")
 }

@@ -5,7 +5,7 @@ use crate::cluster::ApiError;
 use crate::cluster::controller::drops::{DropCheck, RefusedDrops};
 use crate::cluster::decide::log_ends::LogEnds;
 use crate::cluster::decide::reassignments::{Permissions, Reassignment, alter};
-use crate::cluster::decide::{elections, restarts};
+use crate::cluster::decide::{elections, restarts, strays};
 
 const NOTHING: Consent = Consent { fewer_replicas: false, lose_records: false };
 const FEWER: Consent = Consent { fewer_replicas: true, ..NOTHING };
@@ -128,6 +128,45 @@ fn the_only_copy_on_a_dead_broker_is_given_up_only_on_request() {
     model.settle();
     assert!(model.image.partition(&only).unwrap().has_leader());
     assert_eq!(model.image.node_mark(4), Some(NodeMark::Removed));
+}
+
+#[test]
+fn a_running_broker_is_removed_only_after_its_own_process_has_reported_no_last_copy() {
+    let mut model = Model::new(1, 2);
+    assert_eq!(model.remove(2, NOTHING), "");
+    assert!(nodes::complete_removals(&model.image, &model.quorum, &BTreeMap::new()).reply.is_empty());
+
+    let broker_epoch = model.image.broker(2).unwrap().epoch - 1;
+    model.strays.insert(2, StrayReport { broker_epoch, doubts: Vec::new() });
+    model.settle();
+    assert_eq!(model.image.node_mark(2), Some(NodeMark::Leaving(NOTHING)));
+
+    model.strays.clear();
+    model.settle();
+    assert_eq!(model.image.node_mark(2), Some(NodeMark::Removed));
+}
+
+#[test]
+fn only_a_finding_holds_up_the_removal_of_a_broker_that_has_stopped() {
+    for doubt in [Doubt::Unchecked, Doubt::Unanswered, Doubt::LostObject] {
+        let mut model = Model::new(1, 2);
+        let id = model.assign_topic(1, &[1], GB);
+        let broker_epoch = model.image.broker(2).unwrap().epoch;
+        model.strays.insert(2, StrayReport { broker_epoch, doubts: vec![(id, doubt)] });
+        assert_eq!(model.remove(2, NOTHING), "");
+        model.settle();
+        assert_eq!(model.image.node_mark(2), Some(NodeMark::Leaving(NOTHING)));
+        let said = strays::obstacles(&model.image, &model.facts().strays).concat();
+        assert_eq!(said.contains("1 partition of t0 "), doubt != Doubt::Unchecked, "{said}");
+
+        model.stop(2);
+        model.settle();
+        assert_eq!(model.image.node_mark(2) == Some(NodeMark::Removed), doubt.awaits_check());
+
+        assert_eq!(model.remove(2, LOSE), "");
+        model.settle();
+        assert_eq!(model.image.node_mark(2), Some(NodeMark::Removed));
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Facts, Plan, Step};
+use crate::cluster::decide::strays;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::protocol::nodes::{MoveSummary, PlanSummary};
 use crate::types::BrokerId;
@@ -30,6 +31,7 @@ pub fn summarize(image: &MetadataImage, facts: &Facts, plan: &Plan, bytes_per_s:
         ..PlanSummary::default()
     };
     summary.obstacles.extend(missing_buckets(image, facts));
+    summary.obstacles.extend(strays::obstacles(image, &facts.strays));
 
     let mut sent_bytes: BTreeMap<BrokerId, u64> = BTreeMap::new();
     let mut received_bytes: BTreeMap<BrokerId, u64> = BTreeMap::new();
