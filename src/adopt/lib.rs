@@ -21,6 +21,7 @@ pub mod meeting;
 mod metadata;
 mod overrides;
 mod plan;
+mod rank;
 #[cfg(test)]
 mod reader_tests;
 pub mod records;

@@ -96,7 +96,7 @@ impl Node {
             _ => IfKafkaRan::Refuse,
         };
         let adoption_id = plan.ancestry.adoption_id.clone();
-        Ok(Author { node_id: self.id()?, adoption_id, image: &plan.image, if_kafka_ran, is_forced })
+        Ok(Author { node_id: self.id()?, adoption_id, image: &plan.image, rank: plan.rank, if_kafka_ran, is_forced })
     }
 
     fn is_alone(&self, image: Option<&MetadataImage>) -> Result<bool, AdoptError> {

@@ -17,6 +17,7 @@ use crate::config::BrokerConfig;
 use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, LOST_END, REPAIRED, STOPPED, boot_id};
 use crate::folder::{if_there, image_at_swap, states};
 use crate::metadata::{Metadata, Partition};
+use crate::rank::Rank;
 use crate::records::{Expected, KafkasFiles, Layout};
 use crate::types::topic_name::GROUP_METADATA_TOPIC;
 use crate::types::{BrokerId, TopicIdPartition};
@@ -41,6 +42,7 @@ pub(super) enum Route {
 pub(super) struct Plan {
     pub ancestry: Ancestry,
     pub image: Arc<MetadataImage>,
+    pub rank: Rank,
     pub route: Route,
     pub metadata: Metadata,
     pub layout: Layout,
@@ -100,6 +102,7 @@ impl Plan {
         let mut plan = Self {
             ancestry,
             image,
+            rank: view.rank,
             route,
             metadata,
             layout,
@@ -127,7 +130,7 @@ impl Plan {
         }
         if let (Route::KRaft(files), MetadataStore::KRaft(voters)) = (&mut plan.route, &plan.ancestry.keeper) {
             plan.obstacles.extend(voters.objection_to(&view.voters));
-            *files = kraft::write::files(&plan.metadata, &plan.image, voters, node_id)?;
+            *files = kraft::write::files(&plan.metadata, &plan.image, plan.rank, voters, node_id)?;
         }
         Ok(plan)
     }

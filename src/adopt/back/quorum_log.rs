@@ -1,43 +1,70 @@
 //! Which entries of a stopped voter's log Kafka gets.
 //!
-//! Nodes are ranked by their metadata offset. That is right only among logs of one history, and a leader that was cut
-//! off has entries that the majority may have replaced.
+//! A leader that was cut off, and those that followed it, have entries that the majority may have replaced.
 
 use super::{changes, export};
 use crate::cluster::Backup;
 use crate::cluster::metadata::format::decode;
-use crate::cluster::quorum::raft::{Entry, LogId, MemberId};
+use crate::cluster::quorum::raft::{Entry, LogId, MemberId, base_offset_of};
 use crate::cluster::quorum::storage::{QuorumSlot, QuorumStorage, QuorumStoreError, QuorumWrite, StoredSnapshot};
+use crate::rank::Rank;
 use crate::store::Durability;
 use crate::{AdoptError, failed};
 
 /// Up to so many voters, a leader and one follower are a majority.
 const SMALL_QUORUM: usize = 3;
 
-/// Also returns whether the result has entries that the other voters may have replaced.
-pub(super) fn read(store: impl QuorumStorage, has_crashed: bool) -> Result<(Backup, bool), AdoptError> {
+pub(super) struct Kept {
+    pub backup: Backup,
+    pub rank: Rank,
+    /// Whether it has entries that the other voters may have replaced, and that are unsafe in spite of the rank.
+    pub may_be_overruled: bool,
+}
+
+impl Kept {
+    fn whole(backup: Backup, may_be_overruled: bool) -> Self {
+        Self { rank: Rank::committed(backup.image.offset()), backup, may_be_overruled }
+    }
+}
+
+pub(super) fn read(store: impl QuorumStorage, has_crashed: bool) -> Result<Kept, AdoptError> {
     let whole = Backup::read(&store).map_err(failed)?;
     let voter_count = whole.voters().len();
     let committed = slot::<Option<LogId>>(&store, QuorumSlot::Committed)?.flatten().map(|entry| entry.index);
     let last = store.last_entry().map_err(failed)?.map(|(index, _)| index);
     if voter_count <= 1 || last <= committed {
-        return Ok((whole, false));
+        return Ok(Kept::whole(whole, false));
     }
     // The commit is not synced. So after a crash, any of the later entries may have been acknowledged.
-    let (Some(committed), Some(last), false) = (committed, last, has_crashed) else { return Ok((whole, has_crashed)) };
+    let (Some(committed), Some(last), false) = (committed, last, has_crashed) else {
+        return Ok(Kept::whole(whole, has_crashed));
+    };
 
     let mut log = Prefix { last: last_to_keep(&store, committed, last)?, store };
     let kept = Backup::read(&log).map_err(failed)?;
-    if voter_count <= SMALL_QUORUM {
-        return Ok((kept, false));
-    }
-
-    // This node may have followed a leader that was cut off. Changes of brokers and ISRs must pass: the voters that
-    // stop last always have some.
+    let proven_offset = last_base_offset(&log, committed)?;
     log.last = committed;
     let certain = Backup::read(&log).map_err(failed)?;
-    let in_doubt = changes::between(&export::of_image(&certain.image), &export::of_image(&kept.image));
-    Ok((kept, !in_doubt.is_empty()))
+
+    let committed_offset = proven_offset.unwrap_or(i64::MIN).max(certain.image.offset());
+    let rank = Rank { committed_offset, has_more: kept.image.offset() > committed_offset };
+
+    // This node may have followed a leader that was cut off. Changes of brokers and ISRs must pass: the voters that
+    // stop last always have some. By its rank, this node loses against those that know of a later commit.
+    let may_be_overruled = voter_count > SMALL_QUORUM
+        && !changes::between(&export::of_image(&certain.image), &export::of_image(&kept.image)).is_empty();
+    Ok(Kept { backup: kept, rank, may_be_overruled })
+}
+
+/// The offset on which the last command beyond `committed` rests. A leader decides only on committed metadata, so
+/// this proves a commit, also one that the voter has forgotten in an earlier power failure.
+fn last_base_offset(log: &Prefix<impl QuorumStorage>, committed: u64) -> Result<Option<i64>, AdoptError> {
+    for index in (committed + 1..=log.last).rev() {
+        if let Some(offset) = entry(log, index)?.as_ref().and_then(base_offset_of) {
+            return Ok(Some(offset));
+        }
+    }
+    Ok(None)
 }
 
 /// A leader is the first to know of a commit, so nobody counts on its own entries beyond that. Those of another leader
@@ -45,13 +72,17 @@ pub(super) fn read(store: impl QuorumStorage, has_crashed: bool) -> Result<(Back
 fn last_to_keep(store: &impl QuorumStorage, committed: u64, last: u64) -> Result<u64, AdoptError> {
     let member = slot::<MemberId>(store, QuorumSlot::Member)?;
     for index in (committed + 1..=last).rev() {
-        let Some((_, bytes)) = store.entries(index, index + 1, usize::MAX).map_err(failed)?.pop() else { break };
-        let entry: Entry = decode("a log entry", &bytes).map_err(failed)?;
+        let Some(entry) = entry(store, index)? else { break };
         if Some(entry.log_id.leader_id.node_id) != member {
             return Ok(index);
         }
     }
     Ok(committed)
+}
+
+fn entry(store: &impl QuorumStorage, index: u64) -> Result<Option<Entry>, AdoptError> {
+    let found = store.entries(index, index + 1, usize::MAX).map_err(failed)?.pop();
+    found.map(|(_, bytes)| decode("a log entry", &bytes).map_err(failed)).transpose()
 }
 
 fn slot<T: serde::de::DeserializeOwned>(store: &impl QuorumStorage, slot: QuorumSlot) -> Result<Option<T>, AdoptError> {
@@ -117,6 +148,18 @@ mod tests {
     /// `tail` has the records beyond the known commit, each with its leader. Returns how many of them Kafka gets, and
     /// whether the node refuses.
     fn go_back(voter_count: BrokerId, tail: &[(BrokerId, Record)], has_crashed: bool) -> (i64, bool) {
+        let entries = Vec::from_iter(tail.iter().map(|(leader, record)| (*leader, vec![record.clone()])));
+        let kept = read_log(voter_count, &entries, 0, has_crashed);
+        (kept.backup.image.offset() - MetadataImage::default().offset(), kept.may_be_overruled)
+    }
+
+    /// The voter knows that the first `committed_count` of these entries are committed.
+    fn read_log(
+        voter_count: BrokerId,
+        entries: &[(BrokerId, Vec<Record>)],
+        committed_count: u64,
+        has_crashed: bool,
+    ) -> Kept {
         let member = |id| MemberId::new(id, Uuid::from_u128(7));
         let log_id = |leader, index| LogId::new(CommittedLeaderId::new(index, member(leader)), index);
         let append = |log_id: LogId, payload| QuorumWrite::Append {
@@ -128,20 +171,40 @@ mod tests {
         let membership = Membership::new(vec![voters.keys().copied().collect()], voters);
         let mut writes = vec![
             append(log_id(THIS_NODE, 0), EntryPayload::Membership(membership)),
-            QuorumWrite::Slot(QuorumSlot::Committed, encode(&Some(log_id(THIS_NODE, 0))).unwrap()),
+            QuorumWrite::Slot(QuorumSlot::Committed, encode(&Some(log_id(THIS_NODE, committed_count))).unwrap()),
             QuorumWrite::Slot(QuorumSlot::Member, encode(&member(THIS_NODE)).unwrap()),
         ];
-        let committed_offset = MetadataImage::default().offset();
-        for ((index, base_offset), (leader, record)) in (1..).zip(committed_offset..).zip(tail) {
-            let command = Command { version: FIRST_VERSION, base_offset, records: Arc::new(vec![record.clone()]) };
+        let mut base_offset = MetadataImage::default().offset();
+        for (index, (leader, records)) in (1..).zip(entries) {
+            let command = Command { version: FIRST_VERSION, base_offset, records: Arc::new(records.clone()) };
+            base_offset += records.len() as i64;
             writes.push(append(log_id(*leader, index), EntryPayload::Normal(command)));
         }
 
         let folder = tempfile::tempdir().unwrap();
         let store = DiskQuorumStore::open(&folder.path().join("quorum")).unwrap();
         store.write(writes, Durability::Synced).unwrap();
-        let (backup, may_be_overruled) = read(store, has_crashed).unwrap();
-        (backup.image.offset() - committed_offset, may_be_overruled)
+        read(store, has_crashed).unwrap()
+    }
+
+    /// Of a follower among five voters. `sizes` has the number of records in each entry.
+    fn rank(sizes: &[usize], committed_count: u64) -> Rank {
+        let entries = Vec::from_iter(sizes.iter().map(|size| (OTHER_NODE, vec![routine(); *size])));
+        let kept = read_log(5, &entries, committed_count, false);
+        assert!(!kept.may_be_overruled);
+        kept.rank
+    }
+
+    #[test]
+    fn a_follower_of_a_minority_loses_against_one_committed_record() {
+        assert!(rank(&[1, 50], 1) < rank(&[1, 1], 2));
+        assert!(rank(&[1, 50], 1) < rank(&[1, 1, 1], 1), "the last entry proves the commit of the one before");
+    }
+
+    #[test]
+    fn a_follower_that_has_not_heard_of_a_commit_wins_against_those_without_the_entry() {
+        assert!(rank(&[1, 3], 1) > rank(&[1], 1));
+        assert!(rank(&[1, 3, 1], 0) > rank(&[1, 3], 2));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::informed::Informed;
+use super::quorum_log::Kept;
 use super::safeguard::Safeguard;
 use super::{defects, quorum_log, retention};
 use crate::cluster::quorum::storage::DiskQuorumStore;
@@ -21,6 +22,7 @@ use crate::config::BrokerConfig;
 use crate::config::kafka_folder::is_home;
 use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, QUORUM, STOPPED};
 use crate::folder::Folder;
+use crate::rank::Rank;
 use crate::replica::ReplicaManager;
 use crate::store::Health;
 use crate::types::{BrokerId, TopicIdPartition};
@@ -68,6 +70,7 @@ pub(crate) fn has_read_only_store(config: &BrokerConfig) -> bool {
 
 pub(super) struct View {
     pub image: Arc<MetadataImage>,
+    pub rank: Rank,
     /// The replicas that may lack acknowledged records.
     pub behind: BTreeSet<Replica>,
     pub voters: BTreeSet<BrokerId>,
@@ -81,6 +84,7 @@ impl View {
         let image = MetadataImage::from_bytes(&STANDARD.decode(&note.image).map_err(failed)?).map_err(failed)?;
         let informed = Informed::new(image.clone(), note.informed.clone());
         Ok(Self {
+            rank: Rank::committed(image.offset()),
             image: Arc::new(image),
             behind: note.behind.clone(),
             voters: note.voters.clone(),
@@ -106,9 +110,10 @@ impl View {
 
         match (stored, noted) {
             (Some(stored), Some(noted)) if noted.image.offset() > stored.image.offset() => Ok(Some(noted)),
-            (Some(stored), Some(Self { behind, mut informed, .. })) => {
+            (Some(stored), Some(Self { behind, mut informed, rank, .. })) => {
                 informed.follow(&stored.image);
-                Ok(Some(Self { behind: if has_stopped { behind } else { stored.behind }, informed, ..stored }))
+                let rank = rank.max(stored.rank);
+                Ok(Some(Self { behind: if has_stopped { behind } else { stored.behind }, informed, rank, ..stored }))
             }
             (Some(stored), None) => Ok(Some(stored)),
             (None, noted) if has_stopped || is_forced => Ok(noted),
@@ -155,11 +160,12 @@ fn stored_view(folders: &[Folder], note: Option<&Note>) -> Result<Option<View>, 
     }
 
     let store = DiskQuorumStore::open(&path).map_err(failed)?;
-    let (backup, may_be_overruled) = quorum_log::read(store, has_crashed(folders, note))?;
+    let Kept { backup, rank, may_be_overruled } = quorum_log::read(store, has_crashed(folders, note))?;
     let voters: BTreeSet<_> = backup.voters().into_keys().collect();
     let mut view = View {
         behind: out_of_sync(&backup.image),
         image: backup.image,
+        rank,
         voters,
         informed: Informed::default(),
         may_be_overruled,

@@ -18,6 +18,7 @@ use crate::cluster::{MetadataImage, NO_LEADER};
 use crate::coordinator::records::Writer;
 use crate::metadata::Metadata;
 use crate::protocol::batch_builder::BatchBuilder;
+use crate::rank::Rank;
 use crate::types::BrokerId;
 use crate::{AdoptError, failed, now_ms, refuse};
 
@@ -27,9 +28,10 @@ const CONTROL_KRAFT_VERSION: i16 = 5;
 /// Above the epochs of Kafka's earlier log, which a node has kept if it has not gone back.
 const FIRST_EPOCH: i64 = 1 << 24;
 /// Kafka's own elections go on from here. If one had the epoch of a written log, Raft would take two logs for the same.
-const ELECTION_EPOCH: i64 = 1 << 30;
-/// The epochs for each offset of Ottla's metadata: one for each voter, and one for all other nodes.
-const RANKS: i64 = 16;
+/// It leaves room for 16 million elections.
+const ELECTION_EPOCH: i64 = (1 << 31) - (1 << 24);
+/// The epochs for each rank of Ottla's metadata: one for each voter, and one for all other nodes.
+const PLACES: i64 = 16;
 
 /// Kafka's limit for a batch.
 const MAX_BYTES: usize = 8 * 1024 * 1024;
@@ -38,6 +40,7 @@ const MAX_BYTES: usize = 8 * 1024 * 1024;
 pub(crate) fn files(
     metadata: &Metadata,
     image: &MetadataImage,
+    rank: Rank,
     voters: &Voters,
     node_id: BrokerId,
 ) -> Result<Vec<(String, Vec<u8>)>, AdoptError> {
@@ -50,7 +53,7 @@ pub(crate) fn files(
     records.add(PRODUCER_IDS, fields().i32(node_id).i64(0).i64(metadata.next_producer_id));
 
     // One batch, so that no broker ever sees a part of the topics: it would delete the others.
-    let epoch = epoch(image.offset(), voters, node_id);
+    let epoch = epoch(rank, voters, node_id);
     let time_ms = now_ms();
     let mut batch = BatchBuilder::default().leader_epoch(epoch);
     records.0.iter().for_each(|value| batch.add(time_ms, None, Some(value.as_slice()), &[]));
@@ -76,14 +79,16 @@ pub(crate) fn files(
     Ok(files)
 }
 
-fn epoch(offset: i64, voters: &Voters, node_id: BrokerId) -> i32 {
+fn epoch(rank: Rank, voters: &Voters, node_id: BrokerId) -> i32 {
     let place = match voters.ids.is_empty() {
         true => Some(i64::from(node_id)),
         false => voters.ids.iter().position(|id| *id == node_id).map(|place| place as i64),
     };
-    let rank = place.map_or(0, |place| 1 + place.rem_euclid(RANKS - 1));
-    let highest_offset = (ELECTION_EPOCH - FIRST_EPOCH) / RANKS - 1;
-    (FIRST_EPOCH + offset.clamp(0, highest_offset) * RANKS + rank) as i32
+    let place = place.map_or(0, |place| 1 + place.rem_euclid(PLACES - 1));
+
+    let highest_offset = (ELECTION_EPOCH - FIRST_EPOCH) / (2 * PLACES) - 1;
+    let step = 2 * rank.committed_offset.clamp(0, highest_offset) + i64::from(rank.has_more);
+    (FIRST_EPOCH + step * PLACES + place) as i32
 }
 
 fn quorum_state(voters: &Voters) -> Vec<u8> {
@@ -236,7 +241,7 @@ mod tests {
         let settings = (0..=MAX_BYTES / 1024).map(|key| (key.to_string(), "x".repeat(1024))).collect();
         metadata.configs.insert(crate::cluster::ConfigResource::all_brokers(), settings);
 
-        let written = files(&metadata, &MetadataImage::default(), &Voters::default(), 1);
+        let written = files(&metadata, &MetadataImage::default(), Rank::default(), &Voters::default(), 1);
         assert!(written.is_err_and(|error| error.is_refusal()));
     }
 
@@ -244,8 +249,11 @@ mod tests {
     fn no_two_voters_share_an_epoch_and_newer_metadata_win() {
         let voters = Voters { ids: vec![1000, 2000, 3000], record: None };
         let nodes = [7, 1000, 2000, 3000];
-        let epochs = [0, 1, 50_000_000, i64::MAX].map(|offset| nodes.map(|id| epoch(offset, &voters, id))).concat();
+        let ranks_at = |committed_offset| [false, true].map(|has_more| Rank { committed_offset, has_more });
+        let ranks = [0, 1, 50_000_000, i64::MAX].map(ranks_at).concat();
+        let epochs = Vec::from_iter(ranks.iter().flat_map(|rank| nodes.map(|id| epoch(*rank, &voters, id))));
 
+        assert!(ranks.is_sorted());
         assert!(epochs.is_sorted_by(|one, next| one < next), "{epochs:?}");
         assert!(epochs.iter().all(|epoch| i64::from(*epoch) < ELECTION_EPOCH));
     }

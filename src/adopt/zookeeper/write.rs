@@ -22,6 +22,7 @@ use crate::cluster::metadata::quota::{EntityName, QuotaEntity};
 use crate::cluster::{MetadataImage, NO_LEADER, ResourceKind};
 use crate::config::BrokerConfig;
 use crate::metadata::{Metadata, Topic, derived_id};
+use crate::rank::Rank;
 use crate::security::acl::PatternType;
 use crate::types::BrokerId;
 use crate::types::id::uuid_text;
@@ -49,7 +50,8 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 struct Mark {
     adoption_id: Option<String>,
     /// Of Ottla's metadata.
-    offset: i64,
+    #[serde(default)]
+    rank: Rank,
     /// It rises when Kafka starts.
     controller_epoch: i32,
     /// The brokers that have gone back, with their broker epochs. One that has rejoined Ottla since has another.
@@ -70,6 +72,7 @@ pub(crate) struct Author<'a> {
     pub node_id: BrokerId,
     pub adoption_id: Option<String>,
     pub image: &'a MetadataImage,
+    pub rank: Rank,
     pub if_kafka_ran: IfKafkaRan,
     pub is_forced: bool,
 }
@@ -183,12 +186,12 @@ impl Update<'_> {
         };
         let earlier = self.session.data(MARK)?;
         let earlier = earlier.map(|data| serde_json::from_slice::<Mark>(&data)).transpose()?;
-        let offset = self.author.image.offset();
+        let rank = self.author.rank;
         if let Some(earlier) = earlier.filter(|earlier| earlier.adoption_id == self.author.adoption_id) {
             self.mark = earlier;
             let has_kafka_run = self.mark.controller_epoch != controller_epoch;
             match has_kafka_run.then_some(self.author.if_kafka_ran) {
-                None if self.mark.offset > offset => return Ok(()),
+                None if self.mark.rank > rank => return Ok(()),
                 None => {}
                 Some(IfKafkaRan::Leave) => {
                     say("WARNING: Kafka has started already, with the metadata of another node. They stay as they are");
@@ -208,14 +211,14 @@ impl Update<'_> {
             Ok(!self.session.children(BROKERS)?.is_empty())
         })?;
         let gone_back = std::mem::take(&mut self.mark.gone_back);
-        self.mark = Mark { adoption_id: self.author.adoption_id.clone(), offset, controller_epoch, gone_back };
+        self.mark = Mark { adoption_id: self.author.adoption_id.clone(), rank, controller_epoch, gone_back };
         self.is_newest = true;
         Ok(())
     }
 
     /// Kafka gets folders without their topic's id. Of two nodes that disagree, the one that goes back later notices it.
     fn brokers_with_deleted_topics(&mut self) -> Result<Vec<BrokerId>, Fault> {
-        if self.mark.offset > self.author.image.offset() {
+        if self.mark.rank > self.author.rank {
             let newer = nodes::read(&self.session.tree()?)?;
             let known = newer.topics.values().map(|topic| uuid_text(topic.id)).collect();
             return Ok(Vec::from_iter((!self.author.own_topics().is_subset(&known)).then_some(self.author.node_id)));

@@ -70,6 +70,14 @@ pub fn version_of(entry: &Entry) -> u8 {
     }
 }
 
+/// The offset of the image on which the entry's command was decided. `None` if it has no command.
+pub fn base_offset_of(entry: &Entry) -> Option<i64> {
+    match &entry.payload {
+        EntryPayload::Normal(command) => Some(command.base_offset),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    }
+}
+
 openraft::declare_raft_types!(
     /// openraft's types for the metadata quorum.
     pub QuorumTypes:
