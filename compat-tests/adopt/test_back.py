@@ -311,6 +311,48 @@ def test_kafka_gets_the_retention_that_was_inherited_from_a_removed_broker(tmp_p
         assert "log.retention.ms=-1" in site.node.adopt("--back")
 
 
+def test_the_short_retention_of_an_unregistered_broker_is_in_the_way(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3-three", tmp_path) as site:
+        added = harness.Node(site, 4)
+        added.changes = {"process.roles": "broker", "listeners": added.listeners()}
+        ottla("storage", "format", "-t", site.expected["cluster_id"], "-c", added.properties())
+        objection = "broker 4 has log.retention.ms=1000 from before its id was unregistered"
+
+        def objects() -> bool:
+            check = [harness.OTTLA, "adopt", "--back", "--check", str(site.node.folders[0])]
+            said = subprocess.run(check, capture_output=True, text=True, timeout=LIMIT_S, check=False).stdout
+            assert "The way back is" in said, said
+            return objection in said
+
+        def start() -> harness.Process:
+            process = added.spawn_ottla()
+            process.wait_for("it serves", lambda: brokers.serves(added.port))
+            return process
+
+        def set_retention() -> None:
+            tool(site, "configs", "--alter", "--broker", "4", "--add-config", "log.retention.ms=1000")
+
+        with site.ottla():
+            process = start()
+            set_retention()
+            assert not objects()
+
+            process.stop()
+            ottla("cluster", "unregister", "--id", "4", "--bootstrap-server", site.bootstrap)
+            process = start()
+            until("the objection", objects)
+            process.stop()
+        assert objection in site.node.adopt("--back", code=2)
+
+        with site.ottla():
+            process = start()
+            set_retention()
+            until("the value counts as chosen", lambda: not objects())
+            until("all replicas in sync", lambda: content.is_in_sync(site), 0.5)
+            process.stop()
+        site.node.adopt("--back")
+
+
 def test_the_check_of_a_stopped_node_is_a_rehearsal(tmp_path: pathlib.Path) -> None:
     with Site.stored("3.9", tmp_path) as site:
         with site.ottla():
