@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 
+import releases
 from confluent_kafka import Producer
 from disks import store
 from losses import RECORDS, create, damage, log_dirs, lose_power, read, write
@@ -46,8 +47,37 @@ def test_offline_commands_only_warn_of_a_lost_end_after_a_power_failure() -> Non
         node = write_newest(cluster)
         lose_power(node)
         damage(node, b"newest")
-        store(node, "backup", str(node.folder / "backup"))
+        assert "may lack the newest" in ottla_store("backup", node.folder / "backup", *log_dirs(node))
         assert "may lack their newest writes" in store(node, "check")
+
+
+def test_offline_backup_warns_of_a_lost_end_after_an_unproven_kill() -> None:
+    for program in (OTTLA, releases.released(releases.VERSION_0_2)):
+        with Cluster(1, kind=releases.of(program)) as cluster:
+            node = write_newest(cluster)
+            [data] = log_dirs(node)
+            node.kill()
+            # As on a file system that can go back while it is mounted.
+            (data / "history" / "continuity").unlink(missing_ok=True)
+            assert "WARN" not in ottla_store("backup", node.folder / "healthy", data)
+
+            damage(node, b"newest")
+            assert "may lack the newest" in ottla_store("backup", node.folder / "backup", data)
+
+
+def test_offline_backup_refuses_a_lost_end_of_0_2() -> None:
+    with Cluster(1, kind=releases.of(releases.released(releases.VERSION_0_2))) as cluster:
+        node = write_newest(cluster)
+        [data] = log_dirs(node)
+        assert node.stop() == 0
+        assert "WARN" not in ottla_store("backup", node.folder / "healthy", data)
+
+        [file] = [file for file in data.glob("records/*.rec") if b"newest" in file.read_bytes()]
+        os.truncate(file, file.read_bytes().find(b"newest") // BLOCK_BYTES * BLOCK_BYTES)
+        assert "cp -a" in ottla_store("backup", node.folder / "backup", data, code=1)
+
+        ottla_store("repair", "--yes", data)
+        ottla_store("backup", node.folder / "repaired", data)
 
 
 def test_offline_backup_refuses_a_damaged_or_missing_end() -> None:
@@ -124,6 +154,18 @@ def test_offline_salvage_reads_the_spool() -> None:
         ottla_store("salvage", aside, "--bootstrap-server", first.bootstrap, "--to", "saved", "--only", number)
         saved = [message.value() for message in messages(first, "saved")]
         assert saved == values, f"{len(saved)} of {len(values)} records"
+
+
+def test_offline_salvage_reports_a_last_write_that_has_left_no_trace() -> None:
+    with Cluster(1) as cluster:
+        node = write_newest(cluster)
+        [data] = log_dirs(node)
+        node.kill()
+        ottla_store("salvage", data / "records")
+
+        [file] = [file for file in data.glob("records/*.rec") if b"newest" in file.read_bytes()]
+        os.truncate(file, file.read_bytes().find(b"newest") // BLOCK_BYTES * BLOCK_BYTES)
+        assert "newest acknowledged writes" in ottla_store("salvage", data / "records", code=1)
 
 
 def test_offline_backup_waits_for_another_one() -> None:

@@ -35,6 +35,8 @@ pub struct Contents {
     pub created: Vec<(LocalId, TopicIdPartition)>,
     /// Whether a group is unreadable, and a later one is not.
     pub has_holes: bool,
+    /// One more than the highest sequence number of a group. 0 without groups.
+    pub(crate) next_sequence: u64,
 }
 
 /// The `.rec` files of a folder in the order of writing, and then the `.moved` files.
@@ -130,6 +132,7 @@ fn seed_of_groups(file: &Arc<dyn DiskFile>, file_id: u64) -> Result<Option<Seed>
 
 impl Contents {
     pub(crate) fn add(&mut self, group: ReadGroup) {
+        self.next_sequence = self.next_sequence.max(group.header.sequence.saturating_add(1));
         for (entry, position) in group.entries.into_iter().zip(group.positions) {
             let local_id = entry.local_id;
             match entry.change {

@@ -6,6 +6,7 @@
 //! The order matters. The index's copy comes first, and then all record files that are there at that moment. If one has come or gone in between, everything begins again.
 //! Then the logs of all directories are cut at one moment ([`super::moment`]). The metadata come last.
 
+use rocksdb::{WriteBatch, WriteBatchIteratorCf};
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
@@ -19,6 +20,8 @@ use crate::folder::{OpenError, PROPERTIES, lock, read_or_make_properties};
 use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, Seed, file_id_of, file_name, owner_of};
 use crate::format::walk::{Cursor, Walked};
 use crate::index::copy;
+use crate::index::keys::MetaKey;
+use crate::index::values::Position;
 use crate::io::borrowed::{self, Paths};
 use crate::io::{BLOCK_BYTES, Disk, Folder, Through, sync_folder};
 use crate::reclaim::spare;
@@ -26,6 +29,7 @@ use crate::write::end_mark::EndMark;
 use crate::write::spool::replay;
 use crate::{StoreError, WrittenEnd};
 
+pub use crate::write::end_mark::lacks_marked_end;
 pub use crate::write::spool::replay::{spool_in, spooled_runs};
 
 /// How often to begin again because the broker has changed its files.
@@ -229,7 +233,7 @@ struct Records<'a> {
     /// Links need the same file system. If the backup is on another one, this folder holds the files until they are copied.
     held: Option<PathBuf>,
     borrowed: Paths,
-    /// The end mark from before the backup, if the log must reach it.
+    /// The end mark from before the backup. Version 0.2.0 has none.
     acknowledged: Option<(u64, Seed)>,
 }
 
@@ -242,7 +246,7 @@ impl<'a> Records<'a> {
         }
         let store_id = read_or_make_properties(from).map_err(io::Error::other)?.store_id;
         // The mark comes first, because it also counts the groups in the spool.
-        let acknowledged = EndMark::read_with_seed(from).filter(|_| place.has_kept_writes);
+        let acknowledged = EndMark::read_with_seed(from);
         empty_spool(from)?;
         let held = match fs::hard_link(from.join(PROPERTIES), to.join("link.probe")) {
             Ok(()) => fs::remove_file(to.join("link.probe")).map(|()| None)?,
@@ -289,15 +293,41 @@ impl<'a> Records<'a> {
 
     /// In the files alone, a damaged or missing end looks like a write that is still on its way.
     fn check_end(&self, last_file_id: u64, next_sequence: Option<u64>) -> io::Result<()> {
-        let Some((sequence, Seed { file_id, .. })) = self.acknowledged else { return Ok(()) };
-        let lacks_groups = last_file_id == file_id && next_sequence.is_some_and(|next| next < sequence);
-        if last_file_id < file_id || lacks_groups {
-            return Err(damaged(&format!(
-                "{} is damaged or missing, and has acknowledged records",
-                file_name(file_id)
-            )));
+        match self.file_with_lost_end(last_file_id, next_sequence) {
+            Some(file_id) if self.place.has_kept_writes => Err(lost_end(file_id)),
+            _ => Ok(()),
         }
-        Ok(())
+    }
+
+    /// The end mark's file, if the log ends before the mark.
+    fn file_with_lost_end(&self, last_file_id: u64, next_sequence: Option<u64>) -> Option<u64> {
+        let (sequence, Seed { file_id, .. }) = self.acknowledged?;
+        let lacks_groups = last_file_id == file_id && next_sequence.is_some_and(|next| next < sequence);
+        (last_file_id < file_id || lacks_groups).then_some(file_id)
+    }
+
+    /// Whether acknowledged writes may lie behind `end`, in a directory that need not have them all.
+    fn may_have_lost_end(&self, (last_file_id, end): WrittenEnd) -> io::Result<bool> {
+        let disk = Folder::new(&self.linked(), true)?;
+        if self.acknowledged.is_some() {
+            let next_sequence = if last_file_id == 0 { None } else { written_end(&disk, last_file_id)?.1 };
+            return Ok(self.file_with_lost_end(last_file_id, next_sequence).is_some());
+        }
+
+        // Without a mark, only bytes behind the end show it. A running broker writes there.
+        if matches!(lock(&self.place.from), Err(OpenError::InUse { .. })) {
+            return Ok(false);
+        }
+        for &file_id in log_files(&self.linked())?.range(last_file_id..) {
+            let start = if file_id == last_file_id { end } else { FILE_HEADER_BYTES as u64 };
+            let file = disk.open_for_read(&file_name(file_id), Through::Device)?;
+            let found =
+                Walked::new(file, Seed { file_id, salt: 0 }).and_then(|mut walked| walked.holds_anything(start));
+            if found.map_err(io::Error::other)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether the linked files have everything up to an end that the broker has told.
@@ -313,7 +343,17 @@ impl<'a> Records<'a> {
     fn save(&self, end: WrittenEnd) -> io::Result<u64> {
         let saved = self.place.unfinished().join("records");
         fs::create_dir_all(&saved)?;
+        // A broken end that nobody can read is a reason to warn, too.
+        let may_have_lost_end = !self.place.has_kept_writes && self.may_have_lost_end(end).unwrap_or(true);
         let bytes = keep_whole(&self.linked(), &saved, self.store_id, end, self.held.is_some())?;
+        check_indexed_end(&saved, self.store_id, end)?;
+        if may_have_lost_end {
+            tracing::warn!(
+                path = %self.place.from.display(),
+                "the end of the record files is broken or missing, so the backup may lack the newest acknowledged records. After a power failure or in a snapshot that is usual; otherwise check the disk, and keep a copy of the stopped broker's folder with `cp -a`"
+            );
+        }
+
         let bytes = bytes + self.save_borrowed(&saved)?;
         fs::set_permissions(&saved, fs::metadata(self.place.from.join("records"))?.permissions()).ok();
         sync_folder(&saved).map(|()| bytes)
@@ -559,6 +599,41 @@ fn damaged(what: &str) -> io::Error {
     io::Error::other(format!(
         "{what}. To keep all that is left, stop the broker and copy the folder with `cp -a`. Then see `ottla store check`"
     ))
+}
+
+fn lost_end(file_id: u64) -> io::Error {
+    damaged(&format!("{} is damaged or missing, and has acknowledged records", file_name(file_id)))
+}
+
+/// The index knows only synced groups. So it proves a lost end also after a power failure, and without an end mark.
+fn check_indexed_end(saved: &Path, store_id: Uuid, end: WrittenEnd) -> io::Result<()> {
+    let mut last = LastPosition(None);
+    for copy in copy::find_in(saved, store_id)? {
+        copy.replay(|changes| {
+            WriteBatch::from_data(changes).iterate_cf(&mut last);
+            io::Result::Ok(())
+        })?;
+    }
+
+    let Some(Position { file_id, position, .. }) = last.0 else { return Ok(()) };
+    let has_groups = position > FILE_HEADER_BYTES as u64;
+    if has_groups && end < (file_id, position) { Err(lost_end(file_id)) } else { Ok(()) }
+}
+
+/// Finds the index's position among its changes.
+struct LastPosition(Option<Position>);
+
+impl WriteBatchIteratorCf for LastPosition {
+    fn put_cf(&mut self, family_id: u32, key: &[u8], value: &[u8]) {
+        const DEFAULT_FAMILY_ID: u32 = 0;
+        if family_id == DEFAULT_FAMILY_ID && key == MetaKey::Position.encode() {
+            self.0 = Position::decode(value).ok();
+        }
+    }
+
+    fn delete_cf(&mut self, _: u32, _: &[u8]) {}
+
+    fn merge_cf(&mut self, _: u32, _: &[u8], _: &[u8]) {}
 }
 
 /// Where the complete groups of a record file end, and the sequence number of the next one if a header tells it.

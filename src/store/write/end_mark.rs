@@ -9,10 +9,12 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use super::spool::replay::spooled_runs;
 use super::writer::LogEnd;
 use crate::config::directory_history;
 use crate::config::meta_properties::{LAST_RUN, LOST_END};
-use crate::format::record_file::Seed;
+use crate::format::loose_file::LooseFile;
+use crate::format::record_file::{FILE_HEADER_BYTES, Seed, file_name};
 use crate::io::sync_folder;
 use crate::options::StoreOptions;
 
@@ -103,6 +105,30 @@ impl EndMark {
             }
         }
     }
+}
+
+/// Whether the mark beside this folder counts groups that neither its record files nor its spool have. Nothing else
+/// shows a last group that has lost its beginning: the rest looks like old bytes. It changes no file.
+///
+/// # Errors
+/// When a file cannot be read.
+pub fn lacks_marked_end(records: &Path) -> io::Result<bool> {
+    let records = records.canonicalize()?;
+    // Beside a folder that was renamed, the mark belongs to its successor.
+    let log_dir = records.parent().filter(|_| records.ends_with("records"));
+    let mark = log_dir.and_then(EndMark::read_with_seed).filter(|(_, seed)| seed.file_id != 0);
+    let Some((sequence, seed)) = mark else { return Ok(false) };
+
+    let path = records.join(file_name(seed.file_id));
+    if !path.try_exists()? {
+        return Ok(true);
+    }
+    // A recovery has cut off the file's first group, so the marked one is in an earlier file.
+    if fs::metadata(&path)?.len() == FILE_HEADER_BYTES as u64 {
+        return Ok(false);
+    }
+    let stored = LooseFile::open(&path).and_then(|file| file.contents()).map_err(io::Error::other)?;
+    Ok(stored.next_sequence < sequence && spooled_runs(&records)?.next_sequence < sequence)
 }
 
 /// A write sets both times. `cp -a`, `rsync -a`, `tar` and `mv` leave an older mtime.

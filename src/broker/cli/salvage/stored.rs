@@ -13,7 +13,7 @@ use super::SalvageError;
 use super::outcomes::Outcomes;
 use super::records::{self, Record};
 use crate::protocol::record_batch::{BatchView, Batches};
-use crate::store::backup::{spool_in, spooled_runs};
+use crate::store::backup::{lacks_marked_end, spool_in, spooled_runs};
 use crate::store::loose_file::{self, LooseFile};
 use crate::types::TopicIdPartition;
 
@@ -65,6 +65,7 @@ impl Stored {
                 let read = this.add_spool(given, &spool);
                 this.losses.extend(read.err().map(|error| format!("{}: {error}", spool.display())));
             }
+            this.losses.extend(check_end(given).err().map(|error| format!("{}: {error}", given.display())));
         }
 
         this.partitions.retain(|_, partition| !partition.extents.is_empty());
@@ -248,6 +249,13 @@ fn batch_at(file: &File, position: u64) -> Option<Vec<u8>> {
 
     let mut bytes = vec![0; BATCH_PREFIX_BYTES + rest_bytes];
     file.read_exact_at(&mut bytes, position).ok().map(|()| bytes)
+}
+
+fn check_end(records: &Path) -> io::Result<()> {
+    match lacks_marked_end(records)? {
+        true => Err(io::Error::other("the newest acknowledged writes are damaged or missing, and are left out")),
+        false => Ok(()),
+    }
 }
 
 fn report_damage(is_damaged: bool) -> io::Result<()> {

@@ -164,6 +164,24 @@ fn salvage_takes_old_bytes_behind_the_last_group_for_no_damage() {
 }
 
 #[test]
+fn salvage_hears_of_a_last_group_without_header_and_directory_by_the_end_mark() {
+    let folder = tempfile::tempdir().expect("a folder");
+    killed(folder.path());
+    let records = folder.path().join("records");
+    assert!(!backup::lacks_marked_end(&records).expect("read"));
+
+    let healthy = replay::spooled_runs(&records).expect("read");
+    let last_run = healthy.runs.last().expect("a run").position;
+    let spool = fs::File::options().write(true).open(records.join(SPOOL)).expect("a spool");
+    spool.write_all_at(&[0; BLOCK_BYTES], last_run - last_run % BLOCK_BYTES as u64).expect("write");
+    assert!(backup::lacks_marked_end(&records).expect("read"));
+
+    let renamed = folder.path().join("records.old");
+    fs::rename(records, &renamed).expect("renamed");
+    assert!(!backup::lacks_marked_end(&renamed).expect("read"));
+}
+
+#[test]
 fn a_store_does_not_open_without_its_spool_and_loses_nothing_if_that_is_put_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let (local_id, end_offset) = killed(folder.path());
