@@ -1,9 +1,12 @@
 """Topics that the nodes of a cluster declare, and defaults that their properties give to topics."""
 
+import json
 import threading
 
 from joining import machines, ready
+from losses import read, write
 from nodes import Cluster, eventually, tool
+from replication import in_sync
 
 
 def test_a_declared_topic_gets_all_its_replicas_in_a_new_cluster() -> None:
@@ -42,3 +45,25 @@ def test_a_declared_topic_gets_its_replicas_as_nodes_join() -> None:
         ready(first.start("--cluster"))
         ready(second.start("--join", first.bootstrap))
         eventually("it has both replicas", lambda: [len(ids) for ids in first.replicas("records", "Isr")] == [2], within_s=60)
+
+
+def test_without_balancing_a_declared_topic_gets_its_replicas_from_late_brokers() -> None:
+    cluster = Cluster(voters=1, outside=2)
+    declaration = cluster.folder / "topics.yaml"
+    declaration.write_text("topics: [{name: records, partitions: 2, replicas: 3}, {name: chosen, replicas: 3}]")
+    for node in cluster.nodes.values():
+        node.settings["ottla.bootstrap.file"] = declaration
+
+    late = cluster.nodes.pop(3)
+    with cluster:
+        first = cluster.nodes[1]
+        write(first, "records", "early", 100)
+        plan = cluster.folder / "plan.json"
+        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "chosen", "partition": 0, "replicas": [1]}]}))
+        tool("reassign-partitions", "--execute", "--reassignment-json-file", plan, node=first)
+
+        cluster.nodes[3] = late
+        cluster.restart(late)
+        eventually("it has all replicas", lambda: in_sync(first, "records") == [3, 3], within_s=30)
+        assert read(first, "records", "early") == 100
+        assert "ReplicationFactor: 1" in tool("topics", "--describe", "--topic", "chosen", node=first)

@@ -178,9 +178,10 @@ async fn create(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), Decl
     broker.quorum_leader.ensure_topic(topic, config).await.map_err(|reason| refused(wanted, reason))?;
     info!(topic = wanted.name, "created a declared topic");
 
-    if asked > brokers && broker.cluster.image().is_balancing() {
+    if asked > brokers && broker.cluster.image().can_balance() {
         broker.cluster.want_replicas(wanted.name.clone(), asked.unsigned_abs()).await?;
-    } else if asked > brokers {
+    }
+    if asked > brokers && !broker.cluster.image().is_balancing() {
         warn!(
             topic = wanted.name,
             asked, brokers, "the declared topic wants more replicas than there are brokers; it gets one on each broker"

@@ -181,7 +181,7 @@ impl Rounds {
         if is_removing || image.holds().next().is_some() {
             end_removals_and_holds(voter, config).await?;
         }
-        if !is_removing && !image.is_balancing() {
+        if !is_removing && !image.is_balancing() && !image.lacks_declared_replicas() {
             voter.observations.lock().progress = None;
             return Ok(IDLE_PAUSE);
         }

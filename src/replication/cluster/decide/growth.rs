@@ -133,13 +133,14 @@ pub fn grow(image: &MetadataImage, hosts: &Hosts, default_min_in_sync: usize) ->
     decision
 }
 
-/// Lets the balancer add replicas as brokers join. It never lowers a factor, or replaces one that a person has chosen.
+/// Lets the balancer add replicas as brokers join, also while balancing is off. It never lowers a factor, or replaces one
+/// that a person has chosen.
 pub fn want_replicas(image: &MetadataImage, topic: &str, replicas: u16) -> Decision<()> {
     let lacks_replicas = |topic: &&Arc<Topic>| {
         let is_short = topic.partitions.iter().all(|state| state.replicas.len() < usize::from(replicas));
         is_short && image.wanted_factor(&topic.id).is_none()
     };
-    let wanted = Some(WantedFactor::Chosen(replicas));
+    let wanted = Some(WantedFactor::Declared(replicas));
     let record = |topic: &Arc<Topic>| BalanceChange::Factor { topic_id: topic.id, wanted }.into();
 
     Decision { records: image.topic(topic).filter(lacks_replicas).map(record).into_iter().collect(), reply: () }

@@ -172,7 +172,8 @@ pub fn end(image: &MetadataImage, failed_targets: &BTreeSet<BrokerId>) -> Decisi
     for (id, running) in image.balancer_moves() {
         let state = image.partition(&id).filter(|state| state.is_reassigning());
         let is_removal = running.from.is_some_and(|from| image.node_mark(from).is_some());
-        let is_wanted = is_removal || (image.is_balancing() && !image.is_pinned(&id));
+        let may_run = image.is_balancing() || image.is_declared_replica(&id, running);
+        let is_wanted = is_removal || (may_run && !image.is_pinned(&id));
 
         if let Some((to, state)) = running.to.zip(state) {
             let is_useless = !is_wanted || failed_targets.contains(&to) || image.node_mark(to).is_some();

@@ -96,7 +96,7 @@ pub struct Plan {
     pub room_bytes: BTreeMap<BrokerId, u64>,
 }
 
-/// While balancing is off, the plan only empties leaving brokers.
+/// While balancing is off, the plan only empties leaving brokers, and adds the replicas that declared topics lack.
 pub fn plan(image: &MetadataImage, facts: &Facts) -> Plan {
     let mut layout = Layout::new(image, facts);
     let spreads = image.is_balancing() && layout.awaited_brokers().is_empty();

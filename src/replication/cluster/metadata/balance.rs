@@ -53,13 +53,15 @@ pub enum WantedFactor {
     /// Nobody chose one: three, as far as there are brokers.
     Automatic,
     Chosen(u16),
+    /// Of a declared topic that was created before enough brokers were there. It counts also while balancing is off.
+    Declared(u16),
 }
 
 impl WantedFactor {
     pub fn replicas(self) -> usize {
         match self {
             Self::Automatic => 3,
-            Self::Chosen(replicas) => replicas.into(),
+            Self::Chosen(replicas) | Self::Declared(replicas) => replicas.into(),
         }
     }
 }
@@ -131,7 +133,8 @@ impl Balance {
             BalanceChange::Hold { id, hold } => set(&mut self.holds, *id, *hold),
             BalanceChange::Factor { topic_id, wanted } => set(&mut self.factors, *topic_id, *wanted),
             BalanceChange::Move { id, running } => {
-                self.has_moved |= running.is_some();
+                // With its brokers on time, a declared topic would have had the same replicas.
+                self.has_moved |= running.is_some_and(|running| !self.is_declared_replica(id, running));
                 set(&mut self.moves, *id, *running);
             }
             BalanceChange::HasMoved => self.has_moved = true,
@@ -149,6 +152,10 @@ impl Balance {
                 }
             }
         }
+    }
+
+    fn is_declared_replica(&self, id: &TopicIdPartition, change: Move) -> bool {
+        change.from.is_none() && matches!(self.factors.get(&id.topic_id), Some(WantedFactor::Declared(_)))
     }
 
     pub(super) fn min_in_sync_changed(&mut self, topic_id: &Uuid) {
@@ -256,6 +263,21 @@ impl MetadataImage {
 
     pub fn wanted_factors(&self) -> impl Iterator<Item = (Uuid, WantedFactor)> {
         self.balance.factors.iter().map(|(id, wanted)| (*id, *wanted))
+    }
+
+    /// Whether the move adds a replica that a declared topic has lacked since its creation.
+    pub fn is_declared_replica(&self, id: &TopicIdPartition, change: Move) -> bool {
+        self.balance.is_declared_replica(id, change)
+    }
+
+    /// Whether a declared topic lacks replicas for which there are brokers now.
+    pub fn lacks_declared_replicas(&self) -> bool {
+        let is_short = |(topic_id, wanted): (Uuid, WantedFactor)| {
+            let replicas = wanted.replicas().min(self.brokers.len());
+            let mut partitions = self.topic_by_id(&topic_id).into_iter().flat_map(|topic| topic.partitions_by_id());
+            partitions.any(|(id, _)| !self.is_pinned(&id) && self.settled_replicas(&id) < replicas)
+        };
+        self.wanted_factors().filter(|(_, wanted)| matches!(wanted, WantedFactor::Declared(_))).any(is_short)
     }
 
     /// The move that the balancer has begun. It may be complete since a moment.

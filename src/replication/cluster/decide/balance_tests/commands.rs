@@ -6,6 +6,7 @@ use crate::cluster::controller::drops::{DropCheck, RefusedDrops};
 use crate::cluster::decide::log_ends::LogEnds;
 use crate::cluster::decide::reassignments::{Permissions, Reassignment, alter};
 use crate::cluster::decide::{elections, restarts, strays};
+use crate::cluster::metadata::balance::BALANCE_ENABLE;
 
 const NOTHING: Consent = Consent { fewer_replicas: false, lose_records: false };
 const FEWER: Consent = Consent { fewer_replicas: true, ..NOTHING };
@@ -296,4 +297,32 @@ async fn no_replica_is_dropped_that_may_have_what_the_leader_or_the_bucket_lacks
         assert_eq!(refused.filter(&model.image, model.plan().steps, &check).await.len(), passed);
         assert_eq!(refused.sentence(&model.image).is_some(), passed == 0);
     }
+}
+
+#[test]
+fn without_balancing_only_a_declared_topic_grows_and_only_where_nobody_has_reassigned_it() {
+    let mut model = Model::new(1, 1);
+    let resource = ConfigResource::all_brokers();
+    model.apply(&[Record::ConfigChanged { resource, key: BALANCE_ENABLE.into(), value: None }]);
+    let declared = model.assign_topic(2, &[1], GB);
+    let reassigned = TopicIdPartition { partition: 1, ..declared };
+    let other = model.assign_topic(1, &[1], GB);
+    model.let_grow(other.topic_id);
+    model.apply(&growth::want_replicas(&model.image, "t0", 3).records);
+    assert!(!model.image.lacks_declared_replicas(), "no broker could take one");
+
+    let wish = Reassignment { topic: "t0".into(), partition: 1, replicas: Some(Replicas::from_slice(&[1])) };
+    let allowed = Permissions { replication_factor: true, unclean: &|_| false };
+    model.apply(&alter(&model.image, &[wish], &allowed).records);
+    (2..=4).for_each(|id| model.join(id, 0, 1000 * GB));
+    assert!(model.image.lacks_declared_replicas());
+
+    model.begin_next();
+    model.end_moves(&[]);
+    assert!(model.image.balancer_move(&declared).is_some(), "the move is not cancelled");
+
+    model.settle();
+    assert_eq!([declared, reassigned, other].map(|id| model.replicas(id).len()), [3, 1, 1]);
+    assert!(!model.image.lacks_declared_replicas());
+    assert!(!model.image.may_have_moved_replicas(), "the default of ottla.disk.full.policy stays");
 }

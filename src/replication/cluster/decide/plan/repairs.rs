@@ -35,9 +35,6 @@ pub fn repair(layout: &mut Layout, is_balancing: bool) -> Obstacles {
             }
         }
     }
-    if !is_balancing {
-        return obstacles;
-    }
 
     let racks: BTreeSet<usize> = layout.open.iter().map(|node| layout.node(*node).rack).collect();
     for index in layout.all_rows() {
@@ -45,8 +42,15 @@ pub fn repair(layout: &mut Layout, is_balancing: bool) -> Obstacles {
         if row.is_pinned || row.is_reassigned_by_people || row.is_damaged || !row.has_leader {
             continue;
         }
-        reach_factor(layout, index, &mut obstacles);
-        if racks.len() > 1 {
+
+        let wanted = layout.topic(row.topic).wanted;
+        if let Some(wanted) = wanted.filter(|wanted| is_balancing || matches!(wanted, WantedFactor::Declared(_))) {
+            add_replicas(layout, index, wanted, &mut obstacles);
+        }
+        if let Some(wanted) = wanted.filter(|_| is_balancing) {
+            drop_replicas(layout, index, wanted);
+        }
+        if is_balancing && racks.len() > 1 {
             spread_over_racks(layout, index);
         }
     }
@@ -114,9 +118,7 @@ fn most_crowded(layout: &Layout, row: RowIndex, is_wanted: impl Fn(Role) -> bool
     replicas.max_by_key(|node| crowding(layout, row, *node, Some(*node)))
 }
 
-fn reach_factor(layout: &mut Layout, row: RowIndex, obstacles: &mut Obstacles) {
-    let Some(wanted) = layout.topic(layout.row(row).topic).wanted else { return };
-
+fn add_replicas(layout: &mut Layout, row: RowIndex, wanted: WantedFactor, obstacles: &mut Obstacles) {
     while layout.row(row).replicas.len() < wanted.replicas() {
         let Some(to) = best_target(layout, row, None, Goal::ReplicationFactor) else {
             if has_other(layout, row, Role::Open) {
@@ -126,7 +128,9 @@ fn reach_factor(layout: &mut Layout, row: RowIndex, obstacles: &mut Obstacles) {
         };
         layout.change(row, None, Some(to), Goal::ReplicationFactor);
     }
+}
 
+fn drop_replicas(layout: &mut Layout, row: RowIndex, wanted: WantedFactor) {
     while wanted != WantedFactor::Automatic && layout.row(row).replicas.len() > wanted.replicas().max(1) {
         let lagging = layout.row(row).lagging.first().copied();
         let leaving = most_crowded(layout, row, |role| matches!(role, Role::Leaving { .. }));
