@@ -3,6 +3,7 @@
 import json
 import threading
 
+import releases
 from joining import machines, ready
 from losses import read, write
 from nodes import Cluster, eventually, tool
@@ -67,3 +68,20 @@ def test_without_balancing_a_declared_topic_gets_its_replicas_from_late_brokers(
         eventually("it has all replicas", lambda: in_sync(first, "records") == [3, 3], within_s=30)
         assert read(first, "records", "early") == 100
         assert "ReplicationFactor: 1" in tool("topics", "--describe", "--topic", "chosen", node=first)
+
+
+def test_an_upgrade_shortens_a_declared_retention_only_if_the_file_was_edited() -> None:
+    for declared_ms, expected_ms in ((None, 9_000_000), (4_000_000, 4_000_000)):
+        cluster = Cluster(voters=1, kind=releases.of(releases.released(releases.VERSION_0_2)))
+        [node] = cluster.nodes.values()
+        declaration = cluster.folder / "topics.yaml"
+        declaration.write_text("topics: [{name: records, configs: {retention.ms: 5000000}}]")
+        node.settings["ottla.bootstrap.file"] = declaration
+        with cluster:
+            tool("configs", "--alter", "--topic", "records", "--add-config", "retention.ms=9000000", node=node)
+            if declared_ms:
+                declaration.write_text(declaration.read_text().replace("5000000", str(declared_ms)))
+            assert node.stop() == 0
+            node.program = None
+            cluster.restart(node)
+            assert f"retention.ms={expected_ms}" in tool("topics", "--describe", "--topic", "records", node=node)

@@ -12,7 +12,9 @@ use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 use kafka_protocol::messages::{CreatePartitionsRequest, IncrementalAlterConfigsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
+use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,7 +27,7 @@ use crate::api::Broker;
 use crate::cluster::decide::configs::{self, ConfigChange, ConfigChanges, ConfigOp};
 use crate::cluster::decide::{SystemRandomness, no_quota, partitions};
 use crate::cluster::{ClusterError, ConfigResource, Topic};
-use crate::config::meta_properties::LAST_RUN;
+use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN};
 use crate::config::{BrokerConfig, ConfigError, DeclaredTopic, TopicConfig, bootstrap, directory_history};
 use crate::peers::leader::Caller;
 use crate::types::blocking::may_block;
@@ -67,15 +69,25 @@ pub(super) fn declared(config: &BrokerConfig) -> Result<Vec<DeclaredTopic>, Conf
 
 pub(super) struct Declared {
     pub topics: Vec<DeclaredTopic>,
-    is_new_node: bool,
+    /// Counts only without the [`NOTE`], as at the first start after an upgrade.
+    may_be_edited: bool,
 }
 
 impl Declared {
     /// Call it before this start writes to the log directories.
     pub fn read(config: &BrokerConfig) -> Result<Self, ConfigError> {
         let is_new_node = !config.log_dirs().iter().any(|directory| directory.join(LAST_RUN).exists());
-        Ok(Self { topics: declared(config)?, is_new_node })
+        let topics = declared(config)?;
+        Ok(Self { topics, may_be_edited: !is_new_node && !is_file_older_than_last_start(config) })
     }
+}
+
+/// Each start of a broker writes [`LAST_REGISTRATION`], also in 0.2.0. The file's ctime counts, because tools that
+/// install a new file can keep an old mtime.
+fn is_file_older_than_last_start(config: &BrokerConfig) -> bool {
+    let Some(file) = config.bootstrap_file.as_deref().and_then(|path| fs::metadata(path).ok()) else { return false };
+    let registration = fs::metadata(config.metadata_log_dir().join(LAST_REGISTRATION));
+    registration.is_ok_and(|start| (file.ctime(), file.ctime_nsec()) < (start.mtime(), start.mtime_nsec()))
 }
 
 /// The brokers of a new cluster register one by one. The first gives the others time, so that new topics get all replicas.
@@ -96,7 +108,7 @@ pub(super) async fn wait_for_brokers(broker: &Broker, declared: &[DeclaredTopic]
 
 /// Creates or changes the declared topics. Returns when their partitions have leaders.
 pub(super) async fn apply(broker: &Arc<Broker>, declared: &Declared) -> Result<(), DeclarationError> {
-    let Declared { topics: declared, is_new_node } = declared;
+    let Declared { topics: declared, may_be_edited } = declared;
     if declared.is_empty() {
         return Ok(());
     }
@@ -107,7 +119,7 @@ pub(super) async fn apply(broker: &Arc<Broker>, declared: &Declared) -> Result<(
     let noted: io::Result<Option<Declarations>> = may_block(|| read_file(&path_in(directory, NOTE)));
     let earlier = match &noted {
         Ok(Some(earlier)) => earlier,
-        Ok(None) if !is_new_node => &Declarations::new(),
+        Ok(None) if *may_be_edited => &Declarations::new(),
         // Nothing shows that the file was edited.
         _ => &now,
     };
