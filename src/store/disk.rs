@@ -200,7 +200,7 @@ impl DiskStore {
         // Before the writer counts, somebody may ask how much space there is for records.
         let current_bytes = recovered.current.as_ref().map_or(0, |current| current.size_bytes);
         shared.note_used_bytes(applier.full_bytes() + current_bytes, applier.trapped_bytes());
-        let is_dirty = recovered.groups_applied > 0;
+        let is_dirty = recovered.groups_applied > 0 || !applier.dirty_partitions.is_empty();
         let start = Start { end: recovered.end, end_mark, current: recovered.current, is_dirty };
         let writer = Writer::new(shared.clone(), applier, file_manager, spool, start);
         let pool = IoPool::new("store-read", shared.options.read_threads);

@@ -102,6 +102,19 @@ impl Applier {
         })
     }
 
+    /// Begins anew with these files, and with the partitions of the table. The next checkpoint stores all of them.
+    pub(crate) fn reset(&mut self, files: BTreeMap<u64, FileValue>, next_local_id: u64) -> Result<(), StoreError> {
+        let files = files.into_iter().collect();
+        let new = Self::new(self.index.clone(), self.table.clone(), files, next_local_id, self.disk.clone())?;
+        *self = Applier {
+            dirty_files: new.files.keys().copied().collect(),
+            dirty_partitions: new.table.values().into_iter().map(|(local_id, _)| local_id).collect(),
+            batch_bytes: self.batch_bytes,
+            ..new
+        };
+        Ok(())
+    }
+
     /// This id and all above it are unused.
     pub(crate) fn next_local_id(&self) -> u64 {
         self.next_local_id

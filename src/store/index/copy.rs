@@ -152,6 +152,12 @@ impl IndexCopy {
         all_read
     }
 
+    /// As [`Self::begin`], but only at the next [`Self::mark`].
+    pub(crate) fn begin_at_next_mark(&self) {
+        self.shared.is_off.store(true, Ordering::Relaxed);
+        self.shared.wants_new.store(true, Ordering::Relaxed);
+    }
+
     /// The bytes for [`Self::add`]. `None` while there is no copy to add them to.
     pub(crate) fn bytes_of(&self, changes: &WriteBatch) -> Option<Vec<u8>> {
         (!self.shared.is_off.load(Ordering::Relaxed)).then(|| changes.data().to_vec())

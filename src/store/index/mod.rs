@@ -156,6 +156,14 @@ impl Index {
         Ok(all_read)
     }
 
+    /// As [`Self::keep_copy`], for an index whose rows agree with each other only after the next checkpoint.
+    pub(super) fn keep_copy_from_next_flush(&self, log_dir: &Path, store_id: Uuid) -> io::Result<()> {
+        let copy = IndexCopy::start(log_dir, store_id, Arc::clone(&self.db))?;
+        copy.begin_at_next_mark();
+        let _ = self.copy.set(copy);
+        Ok(())
+    }
+
     /// From now on, a value may hold several runs. Older versions cannot read that.
     pub(super) fn allow_packs(&self) {
         self.may_pack.store(true, Ordering::Relaxed);

@@ -7,7 +7,8 @@
 //! There are two guards:
 //! - The first failed write stops RocksDB's background work.
 //! - RocksDB may have flushed before any write fails. So the memtables have a marker key between two checkpoints. A
-//!   start that finds this key on the disk rebuilds the index from its copy.
+//!   start that finds this key on the disk rebuilds the index from its copy. Without a copy, recovery brings the
+//!   other rows up to date (`recovery/catch_up.rs`).
 
 use rocksdb::WriteBatch;
 use std::sync::atomic::Ordering;

@@ -61,6 +61,21 @@ impl Index {
         Ok(packs.into_rows(from))
     }
 
+    /// The partitions that have runs, also deleted ones.
+    pub(crate) fn partitions_with_runs(&self) -> Result<Vec<LocalId>, StoreError> {
+        let mut stored = self.db.raw_iterator_cf(self.families_with(Rows::Runs)?.runs);
+        let mut found = Vec::new();
+        stored.seek_to_first();
+        while let Some(key) = stored.key() {
+            let local_id = RunKey::decode(key).map_err(|error| self.malformed(error))?.local_id;
+            found.push(local_id);
+            let Some(next) = local_id.0.checked_add(1) else { break };
+            stored.seek(partition_prefix(LocalId(next)));
+        }
+        stored.status().map_err(|error| self.failed(error))?;
+        Ok(found)
+    }
+
     /// Turns edits into changes of packs. Of two edits of one run, the later one counts. RocksDB must have all earlier changes.
     pub(super) fn edit_runs(&self, mut edits: Vec<Edit>, batch: &mut WriteBatch) -> Result<(), StoreError> {
         let mut packer = self.packer(batch)?;

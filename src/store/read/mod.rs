@@ -137,6 +137,11 @@ impl Reader {
         self.salts.write().insert(seed.file_id, seed.salt);
     }
 
+    #[cfg(test)]
+    pub(super) fn index(&self) -> &Index {
+        &self.index
+    }
+
     pub(super) fn salt(&self, file_id: u64) -> Option<u64> {
         self.salts.read().get(&file_id).copied()
     }

@@ -6,6 +6,9 @@
 //! Every step can be repeated, so a crash during recovery does no harm.
 
 pub mod backup;
+mod catch_up;
+#[cfg(test)]
+mod catch_up_tests;
 pub mod moment;
 #[cfg(test)]
 mod moment_tests;
@@ -53,6 +56,8 @@ pub(super) struct Recovery<'a> {
     clean: bool,
     /// Whether the index was lost, and could not be made again.
     index_is_lost: bool,
+    /// Whether RocksDB has flushed the index by itself ([`catch_up`]).
+    is_past_checkpoint: bool,
     options: &'a StoreOptions,
     /// Clients may have heard of the groups below this one. After a power failure, also of later ones.
     acknowledged_below: u64,
@@ -77,6 +82,7 @@ impl<'a> Recovery<'a> {
             applier,
             clean,
             index_is_lost,
+            is_past_checkpoint: false,
             options,
             acknowledged_below: EndMark::read(&options.path).unwrap_or(0),
             has_groups_after_end: false,
@@ -85,6 +91,7 @@ impl<'a> Recovery<'a> {
     }
 
     pub(super) fn run(mut self, indexed: Option<Position>) -> Result<Recovered, StoreError> {
+        self.is_past_checkpoint = self.applier.index.is_past_checkpoint()?;
         let names = self.disk.list().map_err(|error| failed(0, &error))?;
         let (mut file_ids, mut moved_file_ids) = (BTreeSet::<u64>::new(), BTreeSet::<u64>::new());
         let mut segment_ids = BTreeSet::<u64>::new();
@@ -150,6 +157,7 @@ impl<'a> Recovery<'a> {
                 None => break,
             }
         }
+        let lost_end = lost_end.or(self.finish_catching_up(&cursor)?);
         let damage = match lost_end {
             Some(lost_end) => Some(lost_end),
             None => self.damage_after(&file_ids, &cursor)?,
@@ -229,8 +237,12 @@ impl<'a> Recovery<'a> {
     /// Applies complete groups from the cursor on. Leaves the cursor after the last one.
     fn walk(&mut self, walked: &mut Walked, cursor: &mut Cursor, synced_through: u64) -> Result<(), StoreError> {
         while let Some(group) = walked.group(cursor, synced_through)? {
-            self.applier.apply(walked.seed.file_id, &group.entries, &group.positions)?;
-            self.applier.publish(&group.entries, |_, _| {});
+            if self.is_past_checkpoint {
+                self.catch_up_with(walked.seed.file_id, &group)?;
+            } else {
+                self.applier.apply(walked.seed.file_id, &group.entries, &group.positions)?;
+                self.applier.publish(&group.entries, |_, _| {});
+            }
             cursor.position = group.end;
             cursor.sequence += 1;
             cursor.group_crc = group.crc;

@@ -24,7 +24,8 @@ const CHECKED_BYTES: u64 = 32 * 1024 * 1024;
 
 const UNFINISHED: &str = "index.new";
 
-/// Opens the index, and begins to keep a copy of it. Returns whether it was made again.
+/// Opens the index, and begins to keep a copy of it. Returns whether it was made again, or has to catch up
+/// ([`super::catch_up`]). Then a clean stop proves nothing about it.
 pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk) -> Result<(Index, bool), StoreError> {
     let path = options.path.join("index");
     let mut usable_sequence = None;
@@ -32,7 +33,8 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
     let why = match damaged_index(&options.path) {
         Some(why) => why,
         None if !path.join("CURRENT").exists() => "it is missing".to_owned(),
-        None => match open_checked(options, store_id, |_| Ok(false)) {
+        None => match open_checked(options, store_id) {
+            Ok(index) if index.is_past_checkpoint()? => "RocksDB has flushed it by itself".to_owned(),
             Ok(index) if fits(&index, disk)? => {
                 let there = record_files(disk).map_err(|error| failed(&path, &error))?;
                 if first_missing(&index, &there)?.is_none() {
@@ -66,10 +68,7 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
         // An empty index looks like a new one at the next start.
         note_lost_index(&options.path).map_err(|error| failed(&path, &error))?;
     }
-    // Without a copy, it still serves unless it points to moved runs that its files' rows do not count.
-    let is_usable =
-        |index: &Index| knows_moved_runs(index, &record_files(disk).map_err(|error| failed(&path, &error))?, disk);
-    let index = open_checked(options, store_id, is_usable).map_err(|error| match error {
+    let index = open_checked(options, store_id).map_err(|error| match error {
         StoreError::Io { file, what } if what.contains("Corruption") => {
             let advice = "No copy of the index can be used. Restore the log directory from a backup, or move index/ out of it and run `ottla store repair`";
             StoreError::Io { file, what: format!("{what}. {advice}") }
@@ -86,7 +85,8 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
             "the index of this log directory was lost or damaged; made it again from its copy, with all records"
         );
     }
-    Ok((index, is_made))
+    let must_catch_up = index.is_past_checkpoint()?;
+    Ok((index, is_made || must_catch_up))
 }
 
 /// Whether the file is there in which the log goes on after the index's position.
@@ -123,17 +123,13 @@ fn failed(path: &Path, error: &io::Error) -> StoreError {
     StoreError::Io { file: path.display().to_string(), what: error.to_string() }
 }
 
-/// `is_usable` judges an index that RocksDB has flushed by itself.
-fn open_checked(
-    options: &StoreOptions,
-    store_id: Uuid,
-    is_usable: impl FnOnce(&Index) -> Result<bool, StoreError>,
-) -> Result<Index, StoreError> {
+fn open_checked(options: &StoreOptions, store_id: Uuid) -> Result<Index, StoreError> {
     let path = options.path.join("index");
     let index = spare::open_with_room(&path, || Index::open(&path, options.index_cache_bytes))?;
-    if index.is_past_checkpoint()? && !is_usable(&index)? {
-        let what = "Corruption: RocksDB has stored changes from after the last checkpoint".to_owned();
-        return Err(StoreError::Io { file: path.display().to_string(), what });
+    if index.is_past_checkpoint()? {
+        // An index that is made from a copy of these rows would look like a checkpoint.
+        index.keep_copy_from_next_flush(&options.path, store_id).map_err(|error| failed(&path, &error))?;
+        return Ok(index);
     }
 
     let all_read = index.keep_copy(&options.path, store_id).map_err(|error| failed(&path, &error))?;

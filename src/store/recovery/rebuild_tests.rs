@@ -16,7 +16,7 @@ use crate::index::{Batch, Index};
 use crate::io::BLOCK_BYTES;
 use crate::*;
 
-fn options(path: &Path) -> StoreOptions {
+pub(super) fn options(path: &Path) -> StoreOptions {
     StoreOptions {
         record_file_bytes: 256 * 1024,
         flush_bytes: 100_000,
@@ -34,9 +34,9 @@ fn open(path: &Path) -> DiskStore {
 }
 
 /// All records and rows, read from disk.
-type Content = BTreeMap<LocalId, (PartitionRow, Vec<u8>, Vec<(Bytes, Bytes)>)>;
+pub(super) type Content = BTreeMap<LocalId, (PartitionRow, Vec<u8>, Vec<(Bytes, Bytes)>)>;
 
-fn everything(store: &DiskStore) -> Content {
+pub(super) fn everything(store: &DiskStore) -> Content {
     let all = |local_id| ReadRequest {
         local_id,
         from_offset: 0,
@@ -155,13 +155,13 @@ fn nothing_is_served_from_the_record_file_of_another_store() {
     assert!(block_on(store.read_remains(local_id, 0)).expect("remains").is_empty());
 }
 
-fn files_ending_in(folder: &Path, ending: &str) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(super) fn files_ending_in(folder: &Path, ending: &str) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(folder).expect("a folder").flatten().map(|entry| entry.path());
     let paths = paths.filter(|path| path.to_string_lossy().ends_with(ending));
     paths.map(|path| (path.clone(), fs::read(path).expect("read"))).collect()
 }
 
-fn put_back(folder: &Path, ending: &str, files: &BTreeMap<PathBuf, Vec<u8>>) {
+pub(super) fn put_back(folder: &Path, ending: &str, files: &BTreeMap<PathBuf, Vec<u8>>) {
     files_ending_in(folder, ending).keys().for_each(|path| fs::remove_file(path).expect("remove"));
     files.iter().for_each(|(path, bytes)| fs::write(path, bytes).expect("write"));
 }
@@ -170,7 +170,7 @@ fn open_with_idle_mover(path: &Path) -> DiskStore {
     DiskStore::open(StoreOptions { spare_waste_bytes: Some(1 << 30), ..options(path) }).expect("open")
 }
 
-fn append_and_move(store: &DiskStore, local_id: LocalId, offset: i64) {
+pub(super) fn append_and_move(store: &DiskStore, local_id: LocalId, offset: i64) {
     write(store, Write::Append(append_of(local_id, offset, 1, 100))).expect("append");
 
     let replaced = block_on(store.list_runs(local_id, offset, 1)).expect("runs");
@@ -249,38 +249,6 @@ fn an_index_that_rocksdb_has_flushed_by_itself_is_made_again() {
 
     for _ in 0..2 {
         assert!(everything(&open_with_idle_mover(path)) == before);
-    }
-}
-
-#[test]
-fn without_a_copy_such_an_index_serves_only_if_it_knows_all_moved_runs() {
-    for knows_moved_runs in [true, false] {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path();
-        let store = open_with_idle_mover(path);
-        append_and_move(&store, create(&store, 0), 0);
-        let before = everything(&store);
-        block_on(store.close()).expect("close");
-        drop(store);
-
-        let index = Index::open(&path.join("index"), 0).expect("the index");
-        let (file_id, moved) = index.files().expect("files").pop().expect("a file with moved runs");
-        let mut batch = Batch::default();
-        match knows_moved_runs {
-            true => batch.put_file(file_id, &moved),
-            false => batch.delete_file(file_id),
-        }
-        index.apply(batch).expect("a change");
-        index.flush_between_checkpoints();
-        drop(index);
-        put_back(&path.join("records"), ".index", &Default::default());
-
-        let moved_files = files_ending_in(&path.join("records"), ".moved");
-        match knows_moved_runs {
-            true => assert!(everything(&open_with_idle_mover(path)) == before),
-            false => assert!(DiskStore::open(options(path)).is_err()),
-        }
-        assert!(files_ending_in(&path.join("records"), ".moved") == moved_files);
     }
 }
 
