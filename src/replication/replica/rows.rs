@@ -14,6 +14,7 @@ pub const ADOPTED_AT: &[u8] = b"adopted-at";
 /// When the partition was set aside, in milliseconds since 1970.
 pub const STRAY_SINCE: &[u8] = b"stray-since";
 /// Set on a partition that was set aside although its topic may never have been deleted. It is never removed.
+/// 2 if a restore of the metadata was the reason, otherwise 1.
 pub const STRAY_KEPT: &[u8] = b"stray-kept";
 /// Set beside these on an unused copy of a replica. A person must name its topic to remove it.
 pub const SECOND_COPY: &[u8] = b"second-copy";

@@ -17,10 +17,12 @@
 //! had a long pause are repeated. A lone leader must also answer just before the deletion.
 //!
 //! A leaving broker also checks the strays that it does not delete yet, because its removal waits until each has another
-//! copy (`cluster/decide/strays.rs`).
+//! copy (`strays/removal.rs`).
 //!
 //! Callers pass an image that contains everything that was committed before the start, so no partition in use is
 //! touched.
+
+mod removal;
 
 use futures_util::future::join_all;
 use std::ops::Range;
@@ -33,7 +35,6 @@ use super::super::rows::{self, CREATED_AT, SECOND_COPY, STRAY_KEPT, STRAY_SINCE,
 use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
 use crate::bucket::BucketError;
 use crate::client::calls::CallError;
-use crate::cluster::decide::strays::{Doubt, is_emptied};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::peers::brokers::Brokers;
 use crate::replica::scrub::{Scrub, Scrubbed};
@@ -46,6 +47,9 @@ const MOST_BY_OTHERS: i64 = 1000;
 /// In the place of a time, if this broker has seen the replica move away. Every delay since then is over.
 const MOVED_AWAY: i64 = i64::MIN;
 
+/// The value of [`STRAY_KEPT`] that only a restore of the metadata writes. Older versions ask only whether the row exists.
+const KEPT_IN_RESTORE: i64 = 2;
+
 /// After a longer pause, earlier checks prove nothing. It is several times the minute between two rounds, so that one
 /// failed request does not repeat hours of downloads.
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
@@ -55,6 +59,8 @@ pub(super) struct Stray {
     since_ms: i64,
     /// Whether the metadata has surely seen the partition and its end. If not, it is never removed.
     is_over: bool,
+    /// Whether restored metadata may have forgotten that it has newer records than the leader.
+    may_be_newer: bool,
     checks: Checks,
     /// Whether the log has said that it stays, because of an unclean election or the leader's damage.
     is_reported: bool,
@@ -107,7 +113,14 @@ impl Checks {
 
 impl Stray {
     fn new(since_ms: i64, is_over: bool) -> Self {
-        Self { since_ms, is_over, checks: Checks::default(), is_reported: false, has_other_copy: None }
+        Self {
+            since_ms,
+            is_over,
+            may_be_newer: false,
+            checks: Checks::default(),
+            is_reported: false,
+            has_other_copy: None,
+        }
     }
 
     pub(super) fn lost_offset(self) -> Option<i64> {
@@ -178,15 +191,19 @@ impl ReplicaManager {
             let Some(store) = self.options.stores.get(found.store) else { continue };
             let rows = rows::read(&**store, found.row.local_id)?;
             let since_ms = rows.number(STRAY_SINCE);
+            let old_mark = rows.number(STRAY_KEPT);
             let has_seen =
                 |created_at| recognised > Some(0) && registered_at.is_some_and(|at| created_at < at - by_others);
             let has_moved_away = recognised.is_some() && since_ms == Some(MOVED_AWAY);
             let is_over = accounts_for(image, id)
-                && rows.number(STRAY_KEPT).is_none()
+                && old_mark.is_none()
                 && (has_moved_away || rows.number(CREATED_AT).is_some_and(has_seen));
-            let stray = Stray::new(since_ms.unwrap_or(now_ms), is_over);
-            if since_ms.is_none() || (!is_over && rows.number(STRAY_KEPT).is_none()) {
-                let state = vec![row(STRAY_SINCE, Some(stray.since_ms)), row(STRAY_KEPT, (!is_over).then_some(1))];
+            let may_be_newer = recognised.is_none() || old_mark == Some(KEPT_IN_RESTORE);
+            let stray = Stray { may_be_newer, ..Stray::new(since_ms.unwrap_or(now_ms), is_over) };
+
+            let mark = if may_be_newer { Some(KEPT_IN_RESTORE) } else { (!is_over).then_some(1) };
+            if since_ms.is_none() || mark != old_mark {
+                let state = vec![row(STRAY_SINCE, Some(stray.since_ms)), row(STRAY_KEPT, mark)];
                 submit_and_wait(store, vec![Write::State { local_id: found.row.local_id, state }]).await?;
             }
             let (bytes, log_dir) = (found.row.size_bytes, store.path().display());
@@ -196,8 +213,10 @@ impl ReplicaManager {
                 }
                 false => (kept, kept_bytes) = (kept + 1, kept_bytes + bytes),
             }
-            if let Some(found) = self.found.write().get_mut(id) {
-                found.stray = Some(stray);
+            let is_unclaimed = self.found.write().get_mut(id).map(|found| found.stray = Some(stray)).is_some();
+            if !is_unclaimed {
+                // Newer metadata have given it back meanwhile, perhaps before the mark was written.
+                self.unmark(found);
             }
         }
         if kept > 0 {
@@ -412,13 +431,17 @@ impl ReplicaManager {
         self.recognised.lock().take();
     }
 
-    /// Marks the strays among these partitions as kept, so that only a person removes them.
+    /// After a restore, marks the strays among these partitions as kept, so that only a person removes them.
     pub fn keep_strays(&self, ids: &[TopicIdPartition]) {
         for id in ids {
-            self.change_stray(id, |stray| stray.is_over = false);
+            self.change_stray(id, |stray| *stray = Stray { is_over: false, may_be_newer: true, ..*stray });
             let stray = self.found.read().get(id).filter(|found| found.stray.is_some()).cloned();
             if let Some(found) = stray {
-                self.store_marks(&found, vec![row(STRAY_KEPT, Some(1))], "cannot mark a former replica as kept");
+                self.store_marks(
+                    &found,
+                    vec![row(STRAY_KEPT, Some(KEPT_IN_RESTORE))],
+                    "cannot mark a former replica as kept",
+                );
             }
         }
     }
@@ -498,39 +521,9 @@ impl ReplicaManager {
         self.found.read().values().filter(|found| found.stray.is_some()).count()
     }
 
-    /// The strays that may be the last copy of their records. Blocks.
-    pub fn doubted_strays(&self, image: &MetadataImage) -> Vec<(TopicIdPartition, Doubt)> {
-        self.strays().iter().filter_map(|found| Some((found.row.id, self.doubt(image, found)?))).collect()
-    }
-
     /// Ends the wait in [`Self::next_suspension`].
     pub fn check_strays_soon(&self) {
         self.has_suspended.notify_one();
-    }
-
-    fn strays(&self) -> Vec<Found> {
-        self.found.read().values().filter(|found| found.stray.is_some()).cloned().collect()
-    }
-
-    fn doubt(&self, image: &MetadataImage, found: &Found) -> Option<Doubt> {
-        let PartitionRow { id, log_start_offset, log_end_offset, .. } = found.row;
-        let stray = found.stray?;
-        if log_start_offset == log_end_offset || image.was_deleted(&id.topic_id) {
-            return None;
-        }
-
-        // No check compares the records, and a stray that was kept in a restore may have newer ones than the leader.
-        let may_be_newer = !stray.is_over && image.was_restored_after(-1);
-        match stray.has_other_copy {
-            _ if !accounts_for(image, &id) => Some(Doubt::Forgotten),
-            _ if is_offline(image, &id) => Some(Doubt::NoLeader),
-            _ if may_be_newer || self.has_missed_rewind(image, found) => Some(Doubt::MissedRewind),
-            Some(true) => None,
-            _ if stray.checks.has_last_copy => Some(Doubt::LostObject),
-            _ if stray.checks.is_leader_damaged => Some(Doubt::DamagedLeader),
-            Some(false) => Some(Doubt::Unanswered),
-            None => Some(Doubt::Unchecked),
-        }
     }
 
     /// Whether the stray could go now. Remembers the answer for [`Self::doubted_strays`].
@@ -544,25 +537,6 @@ impl ReplicaManager {
 
         self.change_stray(id, |stray| stray.has_other_copy = Some(has_other_copy));
         has_other_copy
-    }
-
-    /// A removal does not wait for the delay of a stray, only for its checks. These count until it ends or is cancelled.
-    async fn check_for_removal(&self, image: &MetadataImage, is_checked: impl Fn(&Found) -> bool) {
-        if !is_emptied(image, self.options.broker_id) {
-            let mut all = self.found.write();
-            all.values_mut().filter_map(|found| found.stray.as_mut()).for_each(|stray| stray.has_other_copy = None);
-            return;
-        }
-
-        for found in self.strays().iter().filter(|found| !is_checked(found)) {
-            let can_pass = matches!(
-                self.doubt(image, found),
-                Some(Doubt::Unchecked | Doubt::Unanswered | Doubt::LostObject | Doubt::DamagedLeader)
-            );
-            if can_pass && !self.may_get_back(image, &found.row.id) {
-                self.check(image, found).await;
-            }
-        }
     }
 
     /// Removes strays that were set aside at least `delay_ms` ago, if the metadata has surely seen their end.
@@ -623,7 +597,7 @@ impl ReplicaManager {
 #[cfg(test)]
 mod tests {
     use super::super::tests::{World, created, with_a_record};
-    use super::{Checks, LONGEST_PAUSE};
+    use super::{Checks, LONGEST_PAUSE, Write, submit_and_wait};
     use crate::cluster::decide::strays::Doubt;
     use crate::cluster::metadata::balance::{BalanceChange, NodeMark};
     use crate::cluster::metadata::format::FEATURE;
@@ -760,6 +734,34 @@ mod tests {
         assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::Unchecked)]);
         assert_eq!(world.replicas.remove_strays(&world.image, 0, DAY_MS).await, Ok(0));
         assert_eq!(world.replicas.doubted_strays(&world.image), []);
+    }
+
+    #[tokio::test]
+    async fn only_a_stray_that_was_kept_in_a_restore_may_be_newer_than_the_leader() {
+        for is_running in [false, true] {
+            let mut world = World::new(1);
+            let id = with_a_record(&mut world).await.id();
+            let state = PartitionState::new([2].into_iter().collect(), [2].into_iter().collect()).unwrap();
+            let state = PartitionState { leader_epoch: 1, partition_epoch: 1, ..state };
+            world.miss(&[Record::PartitionChanged { topic_id: id.topic_id, partition: 0, state }]);
+            assert_eq!(restart(&mut world, 0).await, (1, 0), "it is kept, because the broker has no other partition");
+            assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::Unchecked)]);
+
+            if is_running {
+                world.replicas.keep_strays(&[id]);
+            } else {
+                world.restart().await;
+                world.replicas.keep_all_strays();
+                world.replicas.set_strays_aside(&world.image, 0).await.unwrap();
+            }
+            assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::MissedRewind)]);
+
+            // A store writes in order, so the mark is there after this write.
+            let nothing = Write::State { local_id: world.replicas.found.read()[&id].row.local_id, state: Vec::new() };
+            submit_and_wait(&world.replicas.options.stores[0], vec![nothing]).await.unwrap();
+            assert_eq!(restart(&mut world, 0).await, (1, 0));
+            assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::MissedRewind)]);
+        }
     }
 
     #[tokio::test]
