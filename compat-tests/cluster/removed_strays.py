@@ -54,7 +54,7 @@ def test_a_removal_waits_for_a_replica_that_has_missed_an_unclean_election() -> 
         tool("nodes", "remove", 2, "--fewer-replicas", "--wait", node=controller)
 
 
-@Schedule(seconds=12)
+@Schedule(seconds=18)
 def test_a_removal_waits_for_a_forgotten_topic_until_its_records_are_given_up() -> None:
     with Cluster(voters=1, outside=1) as cluster:
         controller, holder = cluster.nodes.values()
@@ -71,6 +71,12 @@ def test_a_removal_waits_for_a_forgotten_topic_until_its_records_are_given_up() 
         assert holder.stop() == 0
         time.sleep(3)
         assert "that the metadata does not know" in tool("nodes", node=controller)
+
+        # Neither must a new controller.
+        assert controller.stop() == 0
+        cluster.restart(controller)
+        time.sleep(3)
+        assert "may have the last copy" in tool("nodes", node=controller)
         tool("nodes", "remove", 2, "--lose-records", "--wait", node=controller)
 
 

@@ -331,13 +331,14 @@ async fn end_moves(voter: &Voter, config: &BrokerConfig) -> Result<(), ClusterEr
 
 async fn end_removals_and_holds(voter: &Voter, config: &BrokerConfig) -> Result<(), ClusterError> {
     let quorum = voter.quorum_view(config);
-    let reports = voter.observations.lock().stray_reports();
+    let image = voter.image();
+    let reports = voter.observations.lock().stray_reports(&image);
     let decide = move |image: &MetadataImage| {
         let mut decision = nodes::complete_removals(image, &quorum, &reports);
         decision.records.extend(restarts::end_holds(image, &quorum));
         decision
     };
-    if decide(&voter.image()).records.is_empty() {
+    if decide(&image).records.is_empty() {
         return Ok(());
     }
 

@@ -56,7 +56,7 @@ impl Observations {
         let now = Instant::now();
         self.since.get_or_insert(now);
         self.reports.retain(|id, (at, _)| image.is_active(*id) && at.elapsed() < REPORT_COUNTS_FOR);
-        // Findings stay while their broker is down, or a restart would complete its removal.
+        // Findings stay while their broker is down: the metadata keep only that there are some.
         self.strays.retain(|id, (at, report)| {
             strays::is_emptied(image, *id) && (report.has_findings() || at.elapsed() < STRAY_REPORT_COUNTS_FOR)
         });
@@ -73,8 +73,12 @@ impl Observations {
         self.active.iter().all(|id| self.reports.contains_key(id))
     }
 
-    pub fn stray_reports(&self) -> StrayReports {
-        self.strays.iter().map(|(id, (_, report))| (*id, Arc::clone(report))).collect()
+    pub fn stray_reports(&self, image: &MetadataImage) -> StrayReports {
+        let marked = image.node_marks().map(|(id, _)| id);
+        StrayReports {
+            by_broker: self.strays.iter().map(|(id, (_, report))| (*id, Arc::clone(report))).collect(),
+            long_down: marked.filter(|id| self.is_down_for(*id, strays::RESTART_PATIENCE)).collect(),
+        }
     }
 
     pub fn is_settled(&self) -> bool {
@@ -95,6 +99,6 @@ impl Observations {
         let mut dead = image.brokers_and_hosts();
         dead.retain(|id| self.is_down_for(*id, dead_after) && image.hold(*id).is_none());
         let usage = self.reports.iter().map(|(id, (_, usage))| (*id, Arc::clone(usage))).collect();
-        Facts { usage, dead, strays: self.stray_reports() }
+        Facts { usage, dead, strays: self.stray_reports(image) }
     }
 }

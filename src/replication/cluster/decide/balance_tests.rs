@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::plan::{Facts, Plan, Step, Usage, plan};
 use super::restarts::QuorumView;
-use super::strays::{Doubt, StrayReport};
+use super::strays::{Doubt, StrayReport, StrayReports};
 use super::{Randomness, SeededRandomness, brokers, growth, moves, nodes, shrinking};
 use crate::cluster::fixtures::broker;
 use crate::cluster::metadata::apply::apply;
@@ -119,7 +119,8 @@ impl Model {
 
         let clean =
             self.image.brokers().map(|one| (one.id, StrayReport { broker_epoch: one.epoch, doubts: Vec::new() }));
-        let strays = clean.chain(self.strays.clone()).map(|(id, report)| (id, Arc::new(report))).collect();
+        let by_broker = clean.chain(self.strays.clone()).map(|(id, report)| (id, Arc::new(report))).collect();
+        let strays = StrayReports { by_broker, long_down: self.dead.clone() };
         Facts { usage, dead: self.dead.clone(), strays }
     }
 

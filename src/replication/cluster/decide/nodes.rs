@@ -210,6 +210,7 @@ fn remove(
             ));
         }
         records.push(BalanceChange::Mark { id, mark: Some(NodeMark::Leaving(consent)) }.into());
+        records.extend(strays::expect_check(image, id));
     }
     if records.is_empty() {
         return Ok(records);
@@ -289,7 +290,7 @@ pub fn complete_removals(
     quorum: &QuorumView,
     reports: &StrayReports,
 ) -> Decision<Vec<BrokerId>> {
-    let mut decision = Decision::unchanged(Vec::new());
+    let mut decision = Decision { records: strays::note_checks(image, reports), reply: Vec::new() };
     for (id, mark) in image.node_marks() {
         if mark == NodeMark::Removed || quorum.voters.contains(&id) || image.hosts_replicas(id) {
             continue;

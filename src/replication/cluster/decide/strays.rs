@@ -2,13 +2,20 @@
 //! may be the last copy of its records (`replica/manager/strays.rs`).
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::plan::obstacles::name_partitions;
-use crate::cluster::metadata::balance::NodeMark;
+use crate::cluster::metadata::balance::{BalanceChange, NodeMark, StrayCheck};
 use crate::cluster::metadata::image::MetadataImage;
+use crate::cluster::metadata::record::Record;
 use crate::types::{BrokerId, TopicIdPartition};
+
+/// A broker that stops during its removal has this time to come back and check its strays.
+pub const RESTART_PATIENCE: Duration = Duration::from_secs(60);
+
+const MOST_NAMED_IDS: usize = 10;
 
 /// Why a stray may be a last copy. The order is part of the format of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -46,35 +53,114 @@ impl StrayReport {
     }
 }
 
-pub type StrayReports = BTreeMap<BrokerId, Arc<StrayReport>>;
+/// What the active controller has heard from leaving brokers.
+#[derive(Clone, Debug, Default)]
+pub struct StrayReports {
+    pub by_broker: BTreeMap<BrokerId, Arc<StrayReport>>,
+    /// The brokers that it has missed for [`RESTART_PATIENCE`].
+    pub long_down: BTreeSet<BrokerId>,
+}
+
+impl StrayReports {
+    /// Whether the broker's newest process has said that it has no last copy.
+    fn has_passed(&self, image: &MetadataImage, id: BrokerId) -> bool {
+        let report = self.by_broker.get(&id).zip(image.broker(id));
+        report.is_some_and(|(report, broker)| report.broker_epoch == broker.epoch && report.doubts.is_empty())
+    }
+
+    /// Newer than the one in the metadata.
+    fn check(&self, image: &MetadataImage, id: BrokerId) -> Option<StrayCheck> {
+        if self.by_broker.get(&id).is_some_and(|report| report.has_findings()) {
+            return Some(StrayCheck::HasFindings);
+        }
+
+        match image.is_active(id) {
+            true if self.has_passed(image, id) => Some(StrayCheck::Due),
+            true => image.stray_check(id).or(Some(StrayCheck::Due)),
+            false => image.stray_check(id),
+        }
+    }
+}
 
 /// Whether the node is leaving, and has no replicas any more. Looks at all partitions if it is leaving.
 pub fn is_emptied(image: &MetadataImage, id: BrokerId) -> bool {
     matches!(image.node_mark(id), Some(NodeMark::Leaving(_))) && !image.hosts_replicas(id)
 }
 
-/// A broker that runs must have said that it has no last copy. One that is down cannot, and may never return. So there
-/// only its earlier findings count.
+/// For the moment of the command. It must follow the broker's mark.
+pub fn expect_check(image: &MetadataImage, id: BrokerId) -> Option<Record> {
+    let is_new = image.is_active(id) && image.stray_check(id).is_none();
+    is_new.then(|| BalanceChange::StrayCheck { id, check: StrayCheck::Due }.into())
+}
+
+/// Keeps in the metadata what the next active controller must know of a leaving broker that is down by then.
+pub fn note_checks(image: &MetadataImage, reports: &StrayReports) -> Vec<Record> {
+    let note = |(id, _): (BrokerId, NodeMark)| {
+        let check = reports.check(image, id).filter(|check| image.stray_check(id) != Some(*check))?;
+        Some(Record::from(BalanceChange::StrayCheck { id, check }))
+    };
+    image.node_marks().filter(|(_, mark)| *mark != NodeMark::Removed).filter_map(note).collect()
+}
+
+/// A broker that runs must have said that it has no last copy. One that is down cannot, and may never return. So only
+/// its earlier findings hold it up for long.
 pub fn hold_up(image: &MetadataImage, reports: &StrayReports, id: BrokerId) -> bool {
     let must_keep_records = matches!(image.node_mark(id), Some(NodeMark::Leaving(consent)) if !consent.lose_records);
-    let Some(broker) = image.broker(id).filter(|_| must_keep_records) else { return false };
+    if !must_keep_records || image.broker(id).is_none() {
+        return false;
+    }
+    if image.is_active(id) {
+        return !reports.has_passed(image, id);
+    }
 
-    let report = reports.get(&id);
-    match broker.is_active() {
-        true => !report.is_some_and(|report| report.broker_epoch == broker.epoch && report.doubts.is_empty()),
-        false => report.is_some_and(|report| report.has_findings()),
+    match reports.check(image, id) {
+        Some(StrayCheck::HasFindings) => true,
+        Some(StrayCheck::Due) => !reports.long_down.contains(&id) || image.hold(id).is_some(),
+        None => false,
     }
 }
 
 /// A sentence for each broker and reason.
 pub fn obstacles(image: &MetadataImage, reports: &StrayReports) -> Vec<String> {
-    let mut groups: BTreeMap<(BrokerId, Doubt), Vec<TopicIdPartition>> = BTreeMap::new();
-    for (broker, report) in reports.iter().filter(|(broker, _)| hold_up(image, reports, **broker)) {
-        for (id, doubt) in &report.doubts {
-            groups.entry((*broker, *doubt)).or_default().push(*id);
+    let mut sentences = Vec::new();
+    for (broker, _) in image.node_marks().filter(|(broker, _)| hold_up(image, reports, *broker)) {
+        let mut groups: BTreeMap<Doubt, Vec<TopicIdPartition>> = BTreeMap::new();
+        for (id, doubt) in reports.by_broker.get(&broker).into_iter().flat_map(|report| &report.doubts) {
+            groups.entry(*doubt).or_default().push(*id);
+        }
+
+        sentences.extend(groups.iter().filter_map(|(doubt, ids)| explain(image, broker, *doubt, ids)));
+        if groups.keys().all(|doubt| doubt.awaits_check()) && !image.is_active(broker) && is_emptied(image, broker) {
+            sentences.push(explain_absence(image, broker));
         }
     }
-    groups.into_iter().filter_map(|((broker, doubt), ids)| explain(image, broker, doubt, &ids)).collect()
+    sentences
+}
+
+fn explain_absence(image: &MetadataImage, node: BrokerId) -> String {
+    let reason = match image.stray_check(node) {
+        Some(StrayCheck::HasFindings) => {
+            "it has reported that it may have the last copy of some records. Start it to learn which".to_owned()
+        }
+        _ => format!(
+            "it has stopped during its removal. Start it, so that it checks its former replicas. Otherwise it is removed when it has been down for {} s and holds no permission to restart",
+            RESTART_PATIENCE.as_secs()
+        ),
+    };
+    format!(
+        "Node {node} is not removed yet, because {reason}. To go on without the check, use `ottla nodes remove {node} --lose-records`."
+    )
+}
+
+/// For partitions whose topics have no known name.
+fn name_topic_ids(ids: &[TopicIdPartition]) -> String {
+    let topic_ids: BTreeSet<_> = ids.iter().map(|id| id.topic_id).collect();
+    let named: Vec<String> = topic_ids.iter().take(MOST_NAMED_IDS).map(ToString::to_string).collect();
+
+    match topic_ids.len() - named.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
 }
 
 /// `None` for what is part of every removal.
@@ -99,9 +185,10 @@ fn explain(image: &MetadataImage, node: BrokerId, doubt: Doubt, ids: &[TopicIdPa
             "{what} with records that may have been lost in an unclean election or a restore. {add_back}: it then saves such records in truncated/ of its log directory. Copy that folder before you remove the node"
         ),
         Doubt::Forgotten => format!(
-            "{} {} that the metadata does not know. To keep the records, stop the node, copy its log directories, and use `ottla store salvage` on the records/ folder in each",
+            "{} {} that the metadata does not know (topic ids: {}). These may be topics that were deleted before the upgrade to 0.3.0, or that a restore has forgotten. To delete the records, stop the node, run `ottla store strays --remove --config server.properties --topic-id ID` for each id, and start it again. To keep them, stop the node, copy its log directories, and use `ottla store salvage` on the records/ folder in each",
             ids.len(),
-            if ids.len() == 1 { "partition" } else { "partitions" }
+            if ids.len() == 1 { "partition" } else { "partitions" },
+            name_topic_ids(ids)
         ),
     };
     Some(format!(

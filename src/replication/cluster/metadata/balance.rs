@@ -28,6 +28,15 @@ pub enum NodeMark {
     Removed,
 }
 
+/// How far a leaving broker is with the check of its strays (`decide/strays.rs`). Append only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StrayCheck {
+    /// The broker has run during its removal, so it will probably come back if it stops.
+    Due,
+    /// It has reported a stray that may be a last copy, and no check has passed since.
+    HasFindings,
+}
+
 /// A node's permission to restart, which keeps others from getting one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
@@ -98,6 +107,11 @@ pub enum BalanceChange {
     Member(MemberChange),
     /// Stands in a snapshot for the moves that have ended.
     HasMoved,
+    /// It ends with the node's removal, and with a cancellation.
+    StrayCheck {
+        id: BrokerId,
+        check: StrayCheck,
+    },
 }
 
 impl From<BalanceChange> for Record {
@@ -110,6 +124,7 @@ impl From<BalanceChange> for Record {
 pub(crate) struct Balance {
     members: MemberNotes,
     marks: OrdMap<BrokerId, NodeMark>,
+    stray_checks: OrdMap<BrokerId, StrayCheck>,
     holds: OrdMap<BrokerId, Hold>,
     pins: OrdSet<TopicIdPartition>,
     factors: OrdMap<Uuid, WantedFactor>,
@@ -129,7 +144,13 @@ impl Balance {
     pub(super) fn apply(&mut self, change: &BalanceChange) {
         match change {
             BalanceChange::Member(change) => self.members.apply(*change),
-            BalanceChange::Mark { id, mark } => set(&mut self.marks, *id, *mark),
+            BalanceChange::Mark { id, mark } => {
+                set(&mut self.marks, *id, *mark);
+                if !matches!(mark, Some(NodeMark::Leaving(_))) {
+                    self.stray_checks.remove(id);
+                }
+            }
+            BalanceChange::StrayCheck { id, check } => set(&mut self.stray_checks, *id, Some(*check)),
             BalanceChange::Hold { id, hold } => set(&mut self.holds, *id, *hold),
             BalanceChange::Factor { topic_id, wanted } => set(&mut self.factors, *topic_id, *wanted),
             BalanceChange::Move { id, running } => {
@@ -175,6 +196,7 @@ impl Balance {
     /// The changes that build this state. Snapshots store them.
     pub(super) fn to_changes(&self) -> Vec<BalanceChange> {
         let marks = self.marks.iter().map(|(id, mark)| BalanceChange::Mark { id: *id, mark: Some(*mark) });
+        let checks = self.stray_checks.iter().map(|(id, check)| BalanceChange::StrayCheck { id: *id, check: *check });
         let holds = self.holds.iter().map(|(id, hold)| BalanceChange::Hold { id: *id, hold: Some(*hold) });
         let pins = self.pins.iter().map(|id| BalanceChange::Pins {
             topic_id: id.topic_id,
@@ -188,6 +210,7 @@ impl Balance {
 
         marks
             .chain(self.members.to_changes())
+            .chain(checks)
             .chain(holds)
             .chain(pins)
             .chain(factors)
@@ -231,6 +254,11 @@ impl MetadataImage {
 
     pub fn node_marks(&self) -> impl Iterator<Item = (BrokerId, NodeMark)> {
         self.balance.marks.iter().map(|(id, mark)| (*id, *mark))
+    }
+
+    /// `None` for a leaving broker that has been down since its removal was asked for.
+    pub fn stray_check(&self, id: BrokerId) -> Option<StrayCheck> {
+        self.balance.stray_checks.get(&id).copied()
     }
 
     /// The active controller removes a hold within seconds after its end.

@@ -135,7 +135,7 @@ fn the_only_copy_on_a_dead_broker_is_given_up_only_on_request() {
 fn a_running_broker_is_removed_only_after_its_own_process_has_reported_no_last_copy() {
     let mut model = Model::new(1, 2);
     assert_eq!(model.remove(2, NOTHING), "");
-    assert!(nodes::complete_removals(&model.image, &model.quorum, &BTreeMap::new()).reply.is_empty());
+    assert!(nodes::complete_removals(&model.image, &model.quorum, &StrayReports::default()).reply.is_empty());
 
     let broker_epoch = model.image.broker(2).unwrap().epoch - 1;
     model.strays.insert(2, StrayReport { broker_epoch, doubts: Vec::new() });
@@ -148,7 +148,7 @@ fn a_running_broker_is_removed_only_after_its_own_process_has_reported_no_last_c
 }
 
 #[test]
-fn only_a_finding_holds_up_the_removal_of_a_broker_that_has_stopped() {
+fn only_a_finding_holds_up_the_removal_of_a_broker_that_stays_down() {
     for doubt in [Doubt::Unchecked, Doubt::Unanswered, Doubt::LostObject] {
         let mut model = Model::new(1, 2);
         let id = model.assign_topic(1, &[1], GB);
@@ -160,13 +160,57 @@ fn only_a_finding_holds_up_the_removal_of_a_broker_that_has_stopped() {
         let said = strays::obstacles(&model.image, &model.facts().strays).concat();
         assert_eq!(said.contains("1 partition of t0 "), doubt != Doubt::Unchecked, "{said}");
 
-        model.stop(2);
+        // The next controller has only the metadata.
+        model.kill_for_good(2);
+        model.strays.clear();
+        model.image = MetadataImage::from_bytes(&model.image.to_bytes().unwrap()).unwrap();
         model.settle();
         assert_eq!(model.image.node_mark(2) == Some(NodeMark::Removed), doubt.awaits_check());
+        let said = strays::obstacles(&model.image, &model.facts().strays).concat();
+        assert_eq!(said.contains("Start it to learn which"), !doubt.awaits_check(), "{said}");
 
         assert_eq!(model.remove(2, LOSE), "");
         model.settle();
         assert_eq!(model.image.node_mark(2), Some(NodeMark::Removed));
+    }
+}
+
+#[test]
+fn a_removal_waits_for_a_restart_but_not_for_a_broker_that_was_down_before() {
+    let mut model = Model::new(1, 3);
+    model.stop(3);
+    assert_eq!([2, 3].map(|id| model.remove(id, NOTHING)), ["", ""]);
+    assert_eq!(model.hold(2), "");
+    model.stop(2);
+    let leaving = Some(NodeMark::Leaving(NOTHING));
+
+    model.dead.insert(2);
+    model.settle();
+    assert_eq!([2, 3].map(|id| model.image.node_mark(id)), [leaving, Some(NodeMark::Removed)]);
+
+    model.dead.clear();
+    model.command(NodesChange::ReleaseHold { id: 2 });
+    assert_eq!(model.remove(2, NOTHING), "", "scripts repeat the command");
+    model.settle();
+    assert_eq!(model.image.node_mark(2), leaving);
+    assert!(strays::obstacles(&model.image, &model.facts().strays).concat().contains("down for 60 s"));
+
+    model.dead.insert(2);
+    model.settle();
+    assert_eq!((model.image.node_mark(2), model.image.stray_check(2)), (Some(NodeMark::Removed), None));
+}
+
+#[test]
+fn a_stray_of_an_unknown_topic_is_named_by_its_id() {
+    let mut model = Model::new(1, 2);
+    let id = TopicIdPartition { topic_id: Uuid::from_u128(7), partition: 0 };
+    let broker_epoch = model.image.broker(2).unwrap().epoch;
+    model.strays.insert(2, StrayReport { broker_epoch, doubts: vec![(id, Doubt::Forgotten)] });
+    assert_eq!(model.remove(2, NOTHING), "");
+
+    let said = strays::obstacles(&model.image, &model.facts().strays).concat();
+    for part in [id.topic_id.to_string().as_str(), "before the upgrade", "store strays --remove", "store salvage"] {
+        assert!(said.contains(part), "{said}");
     }
 }
 
