@@ -190,13 +190,24 @@ async fn create(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), Decl
     broker.quorum_leader.ensure_topic(topic, config).await.map_err(|reason| refused(wanted, reason))?;
     info!(topic = wanted.name, "created a declared topic");
 
-    if asked > brokers && broker.cluster.image().can_balance() {
+    if asked <= brokers {
+        return Ok(());
+    }
+
+    let image = broker.cluster.image();
+    if image.can_balance() {
         broker.cluster.want_replicas(wanted.name.clone(), asked.unsigned_abs()).await?;
     }
-    if asked > brokers && !broker.cluster.image().is_balancing() {
+    if !image.is_balancing() {
+        let later = match image.can_balance() {
+            true => "It gets more only within the next ten minutes, as brokers join. After that, add them",
+            false => "Add the others",
+        };
         warn!(
             topic = wanted.name,
-            asked, brokers, "the declared topic wants more replicas than there are brokers; it gets one on each broker"
+            asked,
+            brokers,
+            "the declared topic wants more replicas than there are brokers; it gets one on each broker. {later} with `ottla reassign-partitions`"
         );
     }
     Ok(())

@@ -14,7 +14,7 @@ use super::controller::pace::Pace;
 use super::decide::plan::obstacles::name_partitions;
 use super::decide::plan::{self, Facts, Step, Usage, summary};
 use super::decide::restarts::{self, QuorumView};
-use super::decide::{moves, nodes, shrinking};
+use super::decide::{growth, moves, nodes, shrinking};
 use super::metadata::balance::NodeMark;
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
 use super::voter::Voter;
@@ -173,6 +173,7 @@ impl Rounds {
     ) -> Result<Duration, ClusterError> {
         let image = voter.image();
         voter.observations.lock().note_brokers(&image);
+        limit_declared_growth(voter).await?;
 
         let is_removing = image.node_marks().any(|(_, mark)| mark != NodeMark::Removed);
         if image.balancer_moves().next().is_some() {
@@ -303,6 +304,15 @@ fn publish(voter: &Voter, progress: PlanSummary) {
     if before.moves_left > 0 && progress.moves_left == 0 {
         info!("the balancer has no moves left");
     }
+}
+
+async fn limit_declared_growth(voter: &Voter) -> Result<(), ClusterError> {
+    let now_ms = voter.contacts().wall_ms();
+    let decide = move |image: &MetadataImage| Decision { records: growth::limit_declared(image, now_ms), reply: () };
+    if !decide(&voter.image()).records.is_empty() {
+        voter.propose(decide).await?;
+    }
+    Ok(())
 }
 
 async fn end_moves(voter: &Voter, config: &BrokerConfig) -> Result<(), ClusterError> {

@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
+use uuid::Uuid;
 
 use super::Decision;
 use crate::cluster::decide::placement::usable_brokers;
@@ -30,6 +31,9 @@ const PROVISIONAL: char = '0';
 
 /// For topics that have grown to three replicas: a write is on two brokers, and one broker may fail.
 const GROWN_MIN_IN_SYNC: usize = 2;
+
+/// Without balancing, a declared topic gets its missing replicas only from brokers that come this soon after its creation.
+const DECLARED_GROWTH_MS: i64 = 10 * 60 * 1000;
 
 /// What the brokers' configuration says about an internal topic. A controller of its own may not have these keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,17 +137,35 @@ pub fn grow(image: &MetadataImage, hosts: &Hosts, default_min_in_sync: usize) ->
     decision
 }
 
-/// Lets the balancer add replicas as brokers join, also while balancing is off. It never lowers a factor, or replaces one
-/// that a person has chosen.
+/// Lets the balancer add replicas as brokers join. Without balancing, [`limit_declared`] ends that soon. It never lowers a
+/// factor, or replaces one that a person has chosen.
 pub fn want_replicas(image: &MetadataImage, topic: &str, replicas: u16) -> Decision<()> {
     let lacks_replicas = |topic: &&Arc<Topic>| {
         let is_short = topic.partitions.iter().all(|state| state.replicas.len() < usize::from(replicas));
         is_short && image.wanted_factor(&topic.id).is_none()
     };
-    let wanted = Some(WantedFactor::Declared(replicas));
+    let wanted = Some(match image.is_balancing() {
+        true => WantedFactor::Chosen(replicas),
+        false => WantedFactor::Declared { replicas, until_ms: None },
+    });
     let record = |topic: &Arc<Topic>| BalanceChange::Factor { topic_id: topic.id, wanted }.into();
 
     Decision { records: image.topic(topic).filter(lacks_replicas).map(record).into_iter().collect(), reply: () }
+}
+
+/// Gives the growth of declared topics its deadline, and ends it when that has passed or all replicas are there. Nobody
+/// expects copies later, while balancing is off.
+pub fn limit_declared(image: &MetadataImage, now_ms: i64) -> Vec<Record> {
+    let change = |(topic_id, wanted): (Uuid, WantedFactor)| {
+        let WantedFactor::Declared { replicas, until_ms } = wanted else { return None };
+        let is_late = until_ms.is_some_and(|until_ms| until_ms <= now_ms);
+        let is_over = is_late || !image.has_fewer_replicas(&topic_id, replicas.into());
+
+        let until_ms = until_ms.or(Some(now_ms.saturating_add(DECLARED_GROWTH_MS)));
+        let next = (!is_over).then_some(WantedFactor::Declared { replicas, until_ms });
+        (next != Some(wanted)).then(|| Record::from(BalanceChange::Factor { topic_id, wanted: next }))
+    };
+    image.wanted_factors().filter_map(change).collect()
 }
 
 /// Raises the `min.insync.replicas` of a topic that has grown, and takes that back when it has fewer replicas again.

@@ -127,6 +127,12 @@ pub fn begin(image: &MetadataImage, planned_on: &MetadataImage, steps: &[Step]) 
         decision.records.extend(finish(image, step.id, change, Election::Online));
         decision.reply.push(*step);
     }
+
+    // With its brokers on time, a declared topic would have had the same replicas. So the timing of a cluster's first
+    // minutes does not change the default of `ottla.disk.full.policy`.
+    if decision.reply.iter().any(|step| !image.is_declared_replica(&step.id, step.change)) {
+        decision.records.push(BalanceChange::HasMoved.into());
+    }
     decision
 }
 

@@ -239,8 +239,8 @@ fn remember_factors(image: &MetadataImage, brokers: usize) -> Vec<Record> {
     let remember = |topic: &Topic| {
         let factors = topic.partitions.iter().map(|state| state.replicas.len().saturating_sub(state.removing().len()));
         let factor = u16::try_from(factors.max().filter(|factor| *factor > brokers)?).ok()?;
-        let grows_anyway =
-            image.wanted_factor(&topic.id).is_some() || internal.iter().any(|(one, _)| one.id == topic.id);
+        let grows_anyway = image.wanted_factor(&topic.id).is_some_and(|wanted| !wanted.is_declared())
+            || internal.iter().any(|(one, _)| one.id == topic.id);
         let wanted = Some(WantedFactor::Chosen(factor));
         (!grows_anyway).then(|| Record::from(BalanceChange::Factor { topic_id: topic.id, wanted }))
     };

@@ -62,16 +62,25 @@ pub enum WantedFactor {
     /// Nobody chose one: three, as far as there are brokers.
     Automatic,
     Chosen(u16),
-    /// Of a declared topic that was created before enough brokers were there. It counts also while balancing is off.
-    Declared(u16),
+    /// Of a declared topic that was created without balancing, before enough brokers were there. It counts although
+    /// balancing is off, but only for a short time (`decide/growth.rs`).
+    Declared {
+        replicas: u16,
+        /// Wall-clock time. The active controller sets it in its next round.
+        until_ms: Option<i64>,
+    },
 }
 
 impl WantedFactor {
     pub fn replicas(self) -> usize {
         match self {
             Self::Automatic => 3,
-            Self::Chosen(replicas) | Self::Declared(replicas) => replicas.into(),
+            Self::Chosen(replicas) | Self::Declared { replicas, .. } => replicas.into(),
         }
+    }
+
+    pub fn is_declared(self) -> bool {
+        matches!(self, Self::Declared { .. })
     }
 }
 
@@ -105,7 +114,7 @@ pub enum BalanceChange {
         topic_id: Uuid,
     },
     Member(MemberChange),
-    /// Stands in a snapshot for the moves that have ended.
+    /// The balancer has begun to put a replica on a disk that nobody chose.
     HasMoved,
     /// It ends with the node's removal, and with a cancellation.
     StrayCheck {
@@ -153,11 +162,7 @@ impl Balance {
             BalanceChange::StrayCheck { id, check } => set(&mut self.stray_checks, *id, Some(*check)),
             BalanceChange::Hold { id, hold } => set(&mut self.holds, *id, *hold),
             BalanceChange::Factor { topic_id, wanted } => set(&mut self.factors, *topic_id, *wanted),
-            BalanceChange::Move { id, running } => {
-                // With its brokers on time, a declared topic would have had the same replicas.
-                self.has_moved |= running.is_some_and(|running| !self.is_declared_replica(id, running));
-                set(&mut self.moves, *id, *running);
-            }
+            BalanceChange::Move { id, running } => set(&mut self.moves, *id, *running),
             BalanceChange::HasMoved => self.has_moved = true,
             BalanceChange::ProvisionalMinInSync { topic_id } => {
                 self.provisional.insert(*topic_id);
@@ -173,10 +178,6 @@ impl Balance {
                 }
             }
         }
-    }
-
-    fn is_declared_replica(&self, id: &TopicIdPartition, change: Move) -> bool {
-        change.from.is_none() && matches!(self.factors.get(&id.topic_id), Some(WantedFactor::Declared(_)))
     }
 
     pub(super) fn min_in_sync_changed(&mut self, topic_id: &Uuid) {
@@ -295,17 +296,19 @@ impl MetadataImage {
 
     /// Whether the move adds a replica that a declared topic has lacked since its creation.
     pub fn is_declared_replica(&self, id: &TopicIdPartition, change: Move) -> bool {
-        self.balance.is_declared_replica(id, change)
+        change.from.is_none() && self.wanted_factor(&id.topic_id).is_some_and(WantedFactor::is_declared)
     }
 
     /// Whether a declared topic lacks replicas for which there are brokers now.
     pub fn lacks_declared_replicas(&self) -> bool {
-        let is_short = |(topic_id, wanted): (Uuid, WantedFactor)| {
-            let replicas = wanted.replicas().min(self.brokers.len());
-            let mut partitions = self.topic_by_id(&topic_id).into_iter().flat_map(|topic| topic.partitions_by_id());
-            partitions.any(|(id, _)| !self.is_pinned(&id) && self.settled_replicas(&id) < replicas)
-        };
-        self.wanted_factors().filter(|(_, wanted)| matches!(wanted, WantedFactor::Declared(_))).any(is_short)
+        let mut declared = self.wanted_factors().filter(|(_, wanted)| wanted.is_declared());
+        declared.any(|(topic_id, wanted)| self.has_fewer_replicas(&topic_id, wanted.replicas().min(self.brokers.len())))
+    }
+
+    /// Whether a partition of the topic that is not pinned has fewer replicas.
+    pub fn has_fewer_replicas(&self, topic_id: &Uuid, replicas: usize) -> bool {
+        let mut partitions = self.topic_by_id(topic_id).into_iter().flat_map(|topic| topic.partitions_by_id());
+        partitions.any(|(id, _)| !self.is_pinned(&id) && self.settled_replicas(&id) < replicas)
     }
 
     /// The move that the balancer has begun. It may be complete since a moment.

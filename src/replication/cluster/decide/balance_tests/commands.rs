@@ -369,4 +369,36 @@ fn without_balancing_only_a_declared_topic_grows_and_only_where_nobody_has_reass
     assert_eq!([declared, reassigned, other].map(|id| model.replicas(id).len()), [3, 1, 1]);
     assert!(!model.image.lacks_declared_replicas());
     assert!(!model.image.may_have_moved_replicas(), "the default of ottla.disk.full.policy stays");
+
+    model.apply(&growth::limit_declared(&model.image, 0));
+    assert_eq!(model.image.wanted_factor(&declared.topic_id), None, "it has all replicas");
+}
+
+#[test]
+fn without_balancing_a_declared_topic_grows_only_for_ten_minutes() {
+    let mut model = Model::new(1, 1);
+    model.image.configs.clear();
+    let id = model.assign_topic(1, &[1], GB);
+    model.apply(&growth::want_replicas(&model.image, "t0", 3).records);
+    model.apply(&growth::limit_declared(&model.image, 1000));
+    assert!(growth::limit_declared(&model.image, 600_999).is_empty());
+
+    model.join(2, 0, 1000 * GB);
+    assert_eq!(model.begin_next().len(), 1);
+    model.apply(&growth::limit_declared(&model.image, 601_000));
+    let snapshot = model.image.to_bytes().unwrap();
+    assert!(!MetadataImage::from_bytes(&snapshot).unwrap().may_have_moved_replicas());
+
+    model.end_moves(&[]);
+    model.join(3, 0, 1000 * GB);
+    assert_eq!((model.settle(), model.replicas(id)), (vec![], vec![1]));
+    assert_eq!(model.image.wanted_factor(&id.topic_id), None);
+}
+
+#[test]
+fn with_balancing_a_declared_topic_has_no_deadline() {
+    let mut model = Model::new(1, 1);
+    let id = model.assign_topic(1, &[1], GB);
+    model.apply(&growth::want_replicas(&model.image, "t0", 3).records);
+    assert_eq!(model.image.wanted_factor(&id.topic_id), Some(WantedFactor::Chosen(3)));
 }

@@ -44,7 +44,7 @@ pub fn repair(layout: &mut Layout, is_balancing: bool) -> Obstacles {
         }
 
         let wanted = layout.topic(row.topic).wanted;
-        if let Some(wanted) = wanted.filter(|wanted| is_balancing || matches!(wanted, WantedFactor::Declared(_))) {
+        if let Some(wanted) = wanted.filter(|wanted| is_balancing || wanted.is_declared()) {
             add_replicas(layout, index, wanted, &mut obstacles);
         }
         if let Some(wanted) = wanted.filter(|_| is_balancing) {
