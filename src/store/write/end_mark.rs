@@ -13,8 +13,8 @@ use super::spool::replay::spooled_runs;
 use super::writer::LogEnd;
 use crate::config::directory_history;
 use crate::config::meta_properties::{LAST_RUN, LOST_END};
-use crate::format::loose_file::LooseFile;
-use crate::format::record_file::{FILE_HEADER_BYTES, Seed, file_name};
+use crate::format::loose_file::{self, LooseFile};
+use crate::format::record_file::{FILE_HEADER_BYTES, FileKind, Seed, file_id_of, file_name};
 use crate::io::sync_folder;
 use crate::options::StoreOptions;
 
@@ -121,7 +121,8 @@ pub fn lacks_marked_end(records: &Path) -> io::Result<bool> {
 
     let path = records.join(file_name(seed.file_id));
     if !path.try_exists()? {
-        return Ok(true);
+        // An older version leaves the mark as it is, while it writes on and retention deletes the file.
+        return Ok(!has_groups_after(&records, seed.file_id)?);
     }
     // A recovery has cut off the file's first group, so the marked one is in an earlier file.
     if fs::metadata(&path)?.len() == FILE_HEADER_BYTES as u64 {
@@ -129,6 +130,18 @@ pub fn lacks_marked_end(records: &Path) -> io::Result<bool> {
     }
     let stored = LooseFile::open(&path).and_then(|file| file.contents()).map_err(io::Error::other)?;
     Ok(stored.next_sequence < sequence && spooled_runs(&records)?.next_sequence < sequence)
+}
+
+/// Whether the log goes on in a later file. A file that cannot be read proves nothing.
+fn has_groups_after(records: &Path, file_id: u64) -> io::Result<bool> {
+    let is_later = |path: &PathBuf| {
+        let id = path.file_name().and_then(|name| file_id_of(name.to_str()?));
+        id.is_some_and(|id| id > file_id && FileKind::of(id) == FileKind::Log)
+    };
+    let has_groups = |path: PathBuf| {
+        LooseFile::open(&path).and_then(|file| file.contents()).is_ok_and(|contents| contents.next_sequence > 0)
+    };
+    Ok(loose_file::list(records)?.into_iter().filter(is_later).any(has_groups))
 }
 
 /// A write sets both times. `cp -a`, `rsync -a`, `tar` and `mv` leave an older mtime.
@@ -188,6 +201,26 @@ mod tests {
 
         create(&folder.path().join(FILE)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
         assert!(is_lost(&options, 5, 7, false));
+    }
+
+    #[test]
+    fn a_mark_in_a_deleted_file_shows_a_loss_only_without_later_groups() {
+        let folder = tempfile::tempdir().unwrap();
+        let records = folder.path().join("records");
+        let options = StoreOptions { spool_bytes: 0, ballast_bytes: Some(0), ..StoreOptions::new(folder.path()) };
+        // After a crash, the log goes on in a new file.
+        let marks = [0, 1].map(|partition| {
+            let store = crate::disk::DiskStore::open(options.clone()).unwrap();
+            crate::conformance::create(&store, partition);
+            fs::read(folder.path().join(FILE)).unwrap()
+        });
+
+        fs::write(folder.path().join(FILE), &marks[0]).unwrap();
+        let lacks_end = marks.map(|mark| {
+            fs::remove_file(records.join(file_name(decode(&mark).unwrap().1.file_id))).unwrap();
+            lacks_marked_end(&records).unwrap()
+        });
+        assert_eq!(lacks_end, [false, true]);
     }
 
     #[test]
