@@ -12,6 +12,7 @@ use super::table::{Slot, Table};
 use super::values::{FileValue, NO_TIMESTAMP, PartitionValue, Position, RunValue};
 use super::{Batch, Index};
 use crate::format::record_file::{FileKind, Seed};
+use crate::format::walk::Cursor;
 use crate::format::write_group::{Change, Entry};
 use crate::io::Disk;
 use crate::{LocalId, StoreError};
@@ -224,15 +225,15 @@ impl Applier {
         staged.unwrap_or_else(|| self.table.value(local_id)).ok_or(StoreError::UnknownPartition(local_id))
     }
 
-    /// Applies a group of `file_id` to the index. `positions` says where each entry's run begins. Readers see the change after [`Self::publish`].
-    pub(crate) fn apply(&mut self, file_id: u64, entries: &[Entry], positions: &[u64]) -> Result<(), StoreError> {
+    /// Applies the group that ends at `end` to the index. `positions` says where each entry's run begins. Readers see the change after [`Self::publish`].
+    pub(crate) fn apply(&mut self, end: &Cursor, entries: &[Entry], positions: &[u64]) -> Result<(), StoreError> {
         self.staged.clear();
         let index = self.index.clone();
         // The index knows all of a new partition without its rows: nothing.
         let changed = entries.iter().filter(|entry| !matches!(entry.change, Change::Create(_)));
         index.note_held(changed.map(|entry| (entry.local_id, entry.first_changed_offset())));
         if entries.iter().all(|entry| matches!(entry.change, Change::Append { .. } | Change::State)) {
-            return self.apply_appends(&index, file_id, entries, positions);
+            return self.apply_appends(&index, end, entries, positions);
         }
         let mut batch = Batch::default();
         let families = index.families()?;
@@ -241,7 +242,9 @@ impl Applier {
             match &entry.change {
                 Change::Create(id) => {
                     self.next_local_id = self.next_local_id.max(local_id.0.saturating_add(1));
-                    self.staged.insert(local_id, Some(PartitionValue::new(*id)));
+                    let value = PartitionValue::new(*id);
+                    batch.put_partition(local_id, &value);
+                    self.staged.insert(local_id, Some(value));
                 }
                 Change::Delete => {
                     self.value(local_id)?;
@@ -255,12 +258,15 @@ impl Applier {
                         Change::Truncate(end_offset) => self.truncate(&mut batch, local_id, &mut value, *end_offset)?,
                         Change::SetLogStart(offset) => self.set_log_start(&mut batch, local_id, &mut value, *offset)?,
                         _ => {
-                            if let Some((key, run)) = self.append(local_id, &mut value, change, (file_id, *position))? {
+                            let place = (end.file_id, *position);
+                            if let Some((key, run)) = self.append(local_id, &mut value, change, place)? {
                                 batch.put_run(key, run);
                             }
                         }
                     }
                     if matches!(change, Change::Truncate(_) | Change::SetLogStart(_)) {
+                        // The runs alone do not show these offsets (`own_flushes.rs`).
+                        batch.put_partition(local_id, &value);
                         self.publish_removal(local_id, &value);
                     }
                     self.staged.insert(local_id, Some(value));
@@ -268,7 +274,13 @@ impl Applier {
                 }
             }
         }
+        batch.complete_to = Some(self.position_at(end));
         self.write(batch)
+    }
+
+    pub(crate) fn position_at(&self, end: &Cursor) -> Position {
+        let Cursor { file_id, position, sequence, group_crc } = *end;
+        Position { file_id, position, sequence, group_crc, next_local_id: self.next_local_id }
     }
 
     /// Readers must see the new start and size before the rows go. Otherwise a read could skip runs unnoticed, and
@@ -285,15 +297,15 @@ impl Applier {
     fn apply_appends(
         &mut self,
         index: &Index,
-        file_id: u64,
+        end: &Cursor,
         entries: &[Entry],
         positions: &[u64],
     ) -> Result<(), StoreError> {
-        index.add(|fresh| {
+        index.add(self.position_at(end), |fresh| {
             for (entry, position) in entries.iter().zip(positions) {
                 let mut value = self.value(entry.local_id)?;
                 if let Some((key, run)) =
-                    self.append(entry.local_id, &mut value, &entry.change, (file_id, *position))?
+                    self.append(entry.local_id, &mut value, &entry.change, (end.file_id, *position))?
                 {
                     fresh.put_run(key, run);
                 }

@@ -52,7 +52,7 @@ impl Index {
         options.set_wait(false);
         let families: Vec<_> = self.all_families().collect();
         self.background_errors.at_last_flush.store(self.count_shortages()?, Ordering::Relaxed);
-        self.set_past_checkpoint(false)?;
+        self.remove_marker()?;
         self.db.flush_cfs_opt(&families, &options).map_err(|error| self.stop(error))?;
 
         if wait && self.wait_for_flush()? != FlushState::Done {

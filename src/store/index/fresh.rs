@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::runs::Edit;
 use super::{Batch, Families};
 use crate::index::keys::RunKey;
-use crate::index::values::RunValue;
+use crate::index::values::{Position, RunValue};
 use crate::{LocalId, StateKind, StateRow};
 
 /// So many rows take RocksDB less than a millisecond.
@@ -33,6 +33,8 @@ pub(crate) struct Fresh {
     /// The partitions in `runs`. Each needs at least one pack.
     partitions: HashSet<LocalId>,
     state: HashMap<(LocalId, StateKind, Bytes), Option<Bytes>>,
+    /// Where the last applied group ends. `None` before the first one.
+    pub(super) end: Option<Position>,
 }
 
 impl Fresh {
@@ -65,6 +67,7 @@ impl Fresh {
     pub(super) fn batch(&self, rows: Rows, families: Families<'_>) -> Batch {
         let mut batch = Batch { runs: self.runs.clone(), only_appends: true, ..Batch::default() };
         if rows == Rows::All {
+            batch.complete_to = self.end;
             // RocksDB takes rows fastest in the order of their keys.
             let mut state: Vec<_> = self.state.iter().collect();
             state.sort_unstable_by_key(|(key, _)| *key);

@@ -18,7 +18,7 @@ pub(crate) enum MetaKey {
     Partition(LocalId),
     /// A deleted partition that still has runs or state rows in the index.
     Deleted(LocalId),
-    /// On the disk only if RocksDB has flushed by itself (`own_flushes.rs`).
+    /// On the disk only if RocksDB has flushed by itself (`own_flushes.rs`). Its value is a position.
     PastCheckpoint,
 }
 

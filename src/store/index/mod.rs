@@ -101,6 +101,8 @@ pub(super) struct Batch {
     runs: Vec<Edit>,
     /// Whether all these runs follow the last one of their partition.
     only_appends: bool,
+    /// With this batch, RocksDB has all changes of the groups before this position (`own_flushes.rs`).
+    pub(super) complete_to: Option<Position>,
 }
 
 impl Batch {
@@ -226,13 +228,21 @@ impl Index {
     pub(super) fn apply(&self, batch: Batch) -> Result<(), StoreError> {
         let mut fresh = self.fresh.lock();
         self.pass_on(&mut fresh, Rows::All)?;
-        self.write_or_hold(batch)
+
+        // A change that is not logged comes after all groups so far. A recovery must not apply them on top of it.
+        fresh.end = batch.complete_to.or(fresh.end);
+        self.write_or_hold(Batch { complete_to: fresh.end, ..batch })
     }
 
-    /// Like [`Self::apply`], for the rows of appends.
-    pub(super) fn add(&self, rows: impl FnOnce(&mut Fresh) -> Result<(), StoreError>) -> Result<(), StoreError> {
+    /// Like [`Self::apply`], for the rows of a group of appends that ends at `end`.
+    pub(super) fn add(
+        &self,
+        end: Position,
+        rows: impl FnOnce(&mut Fresh) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
         let mut fresh = self.fresh.lock();
         rows(&mut fresh)?;
+        fresh.end = Some(end);
         fresh.due(self.may_pack()).map_or(Ok(()), |rows| self.pass_on(&mut fresh, rows))
     }
 
@@ -259,7 +269,7 @@ impl Index {
         self.write(batch)
     }
 
-    fn write(&self, Batch { inner: mut batch, runs, only_appends }: Batch) -> Result<(), StoreError> {
+    fn write(&self, Batch { inner: mut batch, runs, only_appends, complete_to }: Batch) -> Result<(), StoreError> {
         // If RocksDB has flushed by itself, a recovery adds runs that are there already. A second pack with them would double them.
         let may_be_there = self.may_pack() && !self.is_recovered.load(Ordering::Relaxed);
         match only_appends && !may_be_there {
@@ -267,8 +277,7 @@ impl Index {
             false => self.edit_runs(runs, &mut batch)?,
         }
         let copied = self.copy.get().and_then(|copy| Some((copy, copy.bytes_of(&batch)?)));
-        self.set_past_checkpoint(true)?;
-        self.write_to_database(batch)?;
+        self.write_with_marker(batch, complete_to)?;
         if let Some((copy, changes)) = copied {
             copy.add(changes);
         }

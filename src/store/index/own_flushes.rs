@@ -9,12 +9,18 @@
 //! - RocksDB may have flushed before any write fails. So the memtables have a marker key between two checkpoints. A
 //!   start that finds this key on the disk rebuilds the index from its copy. Without a copy, recovery brings the
 //!   other rows up to date (`recovery/catch_up.rs`).
+//!
+//! For that, the marker's value is a position in the log, and these rules hold after each write to RocksDB:
+//! - It has the runs and state rows of all groups before the position, and nothing unlogged that came later.
+//! - Of later groups it has only appended runs.
+//! - Each partition has a row with its start offset. Its end offset is that of the row, or of a run appended since.
 
 use rocksdb::WriteBatch;
 use std::sync::atomic::Ordering;
 
 use super::Index;
 use super::keys::MetaKey;
+use super::values::Position;
 use crate::StoreError;
 
 impl Index {
@@ -24,19 +30,37 @@ impl Index {
         Ok(found.is_some())
     }
 
-    /// Call it with true before each change, and with false before each flush. The copy does not get this key.
-    pub(super) fn set_past_checkpoint(&self, is_past: bool) -> Result<(), StoreError> {
-        if self.has_unflushed_changes.load(Ordering::Relaxed) == is_past {
+    /// The marker's position. If it is not after that of the last checkpoint, the latter counts.
+    pub(crate) fn marked_position(&self) -> Result<Option<Position>, StoreError> {
+        let found = self.db.get_pinned(MetaKey::PastCheckpoint.encode()).map_err(|error| self.failed(error))?;
+        found.map(|bytes| Position::decode(&bytes)).transpose().map_err(|error| self.malformed(error))
+    }
+
+    /// Without `complete_to`, a marker that was written before stays as it is. The copy does not get this key.
+    pub(super) fn write_with_marker(
+        &self,
+        mut batch: WriteBatch,
+        complete_to: Option<Position>,
+    ) -> Result<(), StoreError> {
+        if complete_to.is_some() || !self.has_unflushed_changes.load(Ordering::Relaxed) {
+            batch.put(MetaKey::PastCheckpoint.encode(), complete_to.unwrap_or_default().encode());
+        }
+
+        self.write_to_database(batch)?;
+        self.has_unflushed_changes.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Call it before each flush.
+    pub(super) fn remove_marker(&self) -> Result<(), StoreError> {
+        if !self.has_unflushed_changes.load(Ordering::Relaxed) {
             return Ok(());
         }
 
-        let (mut batch, key) = (WriteBatch::default(), MetaKey::PastCheckpoint.encode());
-        match is_past {
-            true => batch.put(key, []),
-            false => batch.delete(key),
-        }
+        let mut batch = WriteBatch::default();
+        batch.delete(MetaKey::PastCheckpoint.encode());
         self.write_to_database(batch)?;
-        self.has_unflushed_changes.store(is_past, Ordering::Relaxed);
+        self.has_unflushed_changes.store(false, Ordering::Relaxed);
         Ok(())
     }
 

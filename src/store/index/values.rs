@@ -53,7 +53,7 @@ pub(crate) const UNKNOWN_TIMESTAMP: i64 = i64::MAX;
 pub(crate) const NO_TIMESTAMP: i64 = i64::MIN;
 
 /// Up to which position the index knows the record files. [`crate::recovery`] begins there.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Position {
     pub file_id: u64,
     /// Where the next group begins in that file.

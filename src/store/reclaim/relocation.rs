@@ -128,6 +128,10 @@ impl Applier {
             // The size never counts more than the rows have, or retention would delete too much.
             let mut locked = slot.lock();
             locked.value.size_bytes = locked.value.size_bytes.saturating_sub(old_bytes.saturating_sub(new_bytes));
+            if relocation.changes_content {
+                // The last run may be gone, and with it the only sign of the end offset (`index/own_flushes.rs`).
+                batch.put_partition(local_id, &locked.value);
+            }
             drop(locked);
             happened.push((slot, relocation, new_bytes.saturating_sub(old_bytes)));
         }

@@ -1,20 +1,20 @@
 //! Recovers with an index that RocksDB has flushed by itself, if there is no copy to make it again from.
 //!
-//! The position in such an index, and its rows of partitions and files, are those of the last checkpoint. But its runs
-//! and state rows are newer, and only they know what the mover, compaction and mending have done since. So the runs
-//! stay, the log adds those that are missing, and then all bytes are counted again.
+//! Only that index knows what the mover, compaction and mending have done since the last checkpoint. A group that is
+//! applied again would undo a part of that. So this makes the index like a checkpoint at the position in its marker
+//! (`index/own_flushes.rs`): it removes the runs of later groups, and counts all bytes again. The usual
+//! recovery goes on from there.
 //!
 //! The index keeps its marker until the next checkpoint. So a start after a crash does the same again.
 
-use std::collections::{BTreeMap, HashSet};
-use std::slice;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use super::Recovery;
-use crate::format::record_file::{FileKind, file_name};
-use crate::format::walk::{Cursor, ReadGroup};
-use crate::format::write_group::{Change, Entry};
+use super::{Recovery, cursor_after, cursor_at};
+use crate::format::record_file::{FILE_HEADER_BYTES, FileKind, file_name};
+use crate::format::walk::Cursor;
 use crate::index::Batch;
-use crate::index::values::{FileValue, PartitionValue, Row, RunValue};
+use crate::index::keys::RunKey;
+use crate::index::values::{FileValue, PartitionValue, Position, Row, RunValue};
 use crate::{LocalId, StoreError};
 
 /// What the runs in one file add up to.
@@ -26,96 +26,91 @@ struct Counted {
 }
 
 impl Recovery<'_> {
-    /// Applies what the index lacks of this group.
-    pub(super) fn catch_up_with(&mut self, file_id: u64, group: &ReadGroup) -> Result<(), StoreError> {
-        for (entry, position) in group.entries.iter().zip(&group.positions) {
-            let Some(change) = self.missing_change(entry)? else { continue };
-            let entries = [Entry { local_id: entry.local_id, change, rows: entry.rows.clone() }];
-            self.applier.apply(file_id, &entries, slice::from_ref(position))?;
-            self.applier.publish(&entries, |_, _| {});
-        }
-        Ok(())
+    /// Returns where the groups begin that the index lacks, and damage if the log has lost earlier ones. Does nothing
+    /// with an index that is at its `checkpoint`.
+    pub(super) fn catch_up(
+        &mut self,
+        file_ids: &BTreeSet<u64>,
+        checkpoint: Cursor,
+    ) -> Result<(Cursor, Option<StoreError>), StoreError> {
+        let Some(marked) = self.applier.index.marked_position()? else { return Ok((checkpoint, None)) };
+        let complete_to =
+            if marked.sequence > checkpoint.sequence { marked } else { self.applier.position_at(&checkpoint) };
+        let end = cursor_at(&complete_to);
+
+        let reached = self.pass_over(file_ids, checkpoint, end.sequence)?;
+        self.count_again(complete_to)?;
+        tracing::warn!(path = %self.options.path.display(), "the index was stored between two checkpoints, and has no copy; bringing it up to date from the record files");
+
+        // Nobody has synced the record files for this flush.
+        let is_lost = (reached.sequence, reached.group_crc) != (end.sequence, end.group_crc);
+        let what = "the index knows writes that the record files have lost".to_owned();
+        let damage = StoreError::Damaged { file: file_name(reached.file_id), position: reached.position, what };
+        Ok((end, is_lost.then_some(damage)))
     }
 
-    /// If the runs need no change, this moves the partition's offsets, and leaves only the state rows to be applied.
-    /// `None` for a partition that the index has deleted already.
-    fn missing_change(&self, entry: &Entry) -> Result<Option<Change>, StoreError> {
-        let Some(slot) = self.applier.table.slot(entry.local_id) else {
-            return Ok(matches!(entry.change, Change::Create(_)).then(|| entry.change.clone()));
-        };
+    /// Checks the groups below `end_sequence`, and gives their files rows. Returns where the intact ones end.
+    fn pass_over(&mut self, file_ids: &BTreeSet<u64>, from: Cursor, end_sequence: u64) -> Result<Cursor, StoreError> {
+        let mut cursor = from;
+        let mut walked = file_ids.get(&cursor.file_id).map(|file_id| self.open(*file_id)).transpose()?;
+        while cursor.sequence < end_sequence {
+            let group = walked.as_mut().map(|walked| walked.group(&cursor, 0)).transpose()?.flatten();
+            if let Some(group) = group {
+                cursor = cursor_after(&cursor, &group);
+                continue;
+            }
 
-        match entry.change {
-            Change::Append { base_offset, last_offset, .. } => {
-                // The index gets the runs in order. So it has had this one, even if compaction has removed it since.
-                if let Some((_, last)) = self.applier.index.run_before(entry.local_id, i64::MAX)? {
-                    let value = &mut slot.lock().value;
-                    value.max_timestamp_so_far_ms = value.max_timestamp_so_far_ms.max(last.max_timestamp_so_far_ms);
-                    if last.last_offset >= base_offset {
-                        value.log_end_offset = last_offset.saturating_add(1);
-                        return Ok(Some(Change::State));
-                    }
-                }
-            }
-            // The writer removes the dead runs later.
-            Change::SetLogStart(offset) => {
-                let value = &mut slot.lock().value;
-                value.log_start_offset = value.log_start_offset.max(offset);
-                value.log_end_offset = value.log_end_offset.max(offset);
-                return Ok(Some(Change::State));
-            }
-            // A truncation also removes the runs that came after it. The next groups add them again.
-            Change::Truncate(_) | Change::Create(_) | Change::State | Change::Delete => {}
+            let Some(next) = self.follow(file_ids, &cursor)? else { break };
+            self.applier.note_length(cursor.file_id, cursor.position);
+            self.applier.note_file(next.seed);
+            cursor = Cursor { file_id: next.seed.file_id, position: FILE_HEADER_BYTES as u64, ..cursor };
+            walked = Some(next);
         }
-        Ok(Some(entry.change.clone()))
+        Ok(cursor)
     }
 
-    /// Makes the rows of partitions and files agree with the runs. Returns damage if the index knows more than the log,
-    /// which goes up to `end`. Does nothing with an index that is at a checkpoint.
-    pub(super) fn finish_catching_up(&mut self, end: &Cursor) -> Result<Option<StoreError>, StoreError> {
-        if !self.is_past_checkpoint {
-            return Ok(None);
-        }
-
+    /// Removes the runs of later groups, which lack their state rows. Makes partitions and files agree with the others.
+    fn count_again(&mut self, complete_to: Position) -> Result<(), StoreError> {
         let index = self.applier.index.clone();
-        let mut deleted: HashSet<LocalId> = index.deleted()?.into_iter().collect();
+        let deleted: HashSet<LocalId> = index.deleted()?.into_iter().collect();
         let mut values: BTreeMap<_, _> = self.applier.table.values().into_iter().collect();
         values.values_mut().for_each(|value| value.size_bytes = 0);
         let mut counted = BTreeMap::<u64, Counted>::new();
         let mut batch = Batch::default();
-        let mut knows_lost_runs = false;
 
         for local_id in index.partitions_with_runs()? {
             let mut value = values.get_mut(&local_id);
-            if value.is_none() && deleted.insert(local_id) {
-                // The log has lost its creation. A new partition must not get its id and its runs.
-                batch.delete_partition(local_id);
-                knows_lost_runs = true;
+            if value.is_none() && !deleted.contains(&local_id) {
+                let what = format!(
+                    "it has records of the unknown partition {}. Restore the log directory from a backup, or move index/ out of it and run `ottla store repair`",
+                    local_id.0
+                );
+                return Err(StoreError::Io { file: "index".into(), what });
             }
+
             for row in index.runs_from(local_id, 0)? {
                 let (base_offset, run) = row?;
+                if let Some(value) = value.as_deref_mut() {
+                    // After a repair the position may name no file. Then only the offset tells.
+                    if base_offset >= value.log_end_offset && is_behind(&run, &complete_to) {
+                        batch.delete_run(RunKey { local_id, base_offset });
+                        continue;
+                    }
+                    add_run(value, (base_offset, run));
+                }
+
                 let file = counted.entry(run.file_id).or_default();
                 file.live_bytes += u64::from(run.length_bytes);
                 file.end_position = file.end_position.max(run.position + u64::from(run.length_bytes));
-
-                knows_lost_runs |= is_behind(&run, end);
-                if let Some(value) = value.as_deref_mut() {
-                    knows_lost_runs |= run.last_offset >= value.log_end_offset;
-                    add_run(value, (base_offset, run));
-                }
             }
         }
 
         let files = self.files_with(&counted)?;
-        let next_local_id =
-            deleted.iter().map(|id| id.0.saturating_add(1)).fold(self.applier.next_local_id(), u64::max);
-        self.applier.write(batch)?;
+        // Also without changes: the first write of a process replaces the marker, and must keep its position.
+        batch.complete_to = Some(complete_to);
+        index.apply(batch)?;
         values.into_iter().for_each(|(local_id, value)| self.applier.table.insert(local_id, value));
-        self.applier.reset(files, next_local_id)?;
-        tracing::warn!(path = %self.options.path.display(), "the index was stored between two checkpoints, and has no copy; brought it up to date from the record files");
-
-        let what = "the index knows records that the record files have lost".to_owned();
-        let damage = StoreError::Damaged { file: file_name(end.file_id), position: end.position, what };
-        Ok(knows_lost_runs.then_some(damage))
+        self.applier.reset(files, complete_to.next_local_id)
     }
 
     /// The rows of all files, with these counts.
@@ -149,7 +144,7 @@ impl Recovery<'_> {
     }
 }
 
-fn is_behind(run: &RunValue, end: &Cursor) -> bool {
+fn is_behind(run: &RunValue, end: &Position) -> bool {
     FileKind::of(run.file_id) == FileKind::Log && (run.file_id, run.position) >= (end.file_id, end.position)
 }
 
@@ -157,6 +152,10 @@ fn is_behind(run: &RunValue, end: &Cursor) -> bool {
 fn add_run(value: &mut PartitionValue, (base_offset, run): Row) {
     value.size_bytes += u64::from(run.length_bytes);
     value.reaped_offset = value.reaped_offset.min(base_offset);
-    value.log_end_offset = value.log_end_offset.max(run.last_offset.saturating_add(1));
-    value.max_timestamp_so_far_ms = value.max_timestamp_so_far_ms.max(run.max_timestamp_so_far_ms);
+
+    let is_newer_than_row = run.last_offset >= value.log_end_offset;
+    if is_newer_than_row {
+        value.log_end_offset = run.last_offset.saturating_add(1);
+        value.max_timestamp_so_far_ms = value.max_timestamp_so_far_ms.max(run.max_timestamp_so_far_ms);
+    }
 }

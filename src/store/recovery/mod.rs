@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use super::StoreError;
 use super::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, Seed, file_id_of, file_name, padded};
-use super::format::walk::{Cursor, Walked, failed, follows, is_other_file};
+use super::format::walk::{Cursor, ReadGroup, Walked, failed, follows, is_other_file};
 use super::index::apply::Applier;
 use super::index::values::Position;
 use super::io::{BLOCK_BYTES, Disk, Through};
@@ -31,6 +31,9 @@ use super::options::StoreOptions;
 use super::write::end_mark::EndMark;
 use super::write::writer::{Current, LogEnd};
 use salvage::Salvage;
+
+/// Where the log of a new store begins.
+const BEGINNING: Cursor = Cursor { file_id: 0, position: 0, sequence: 1, group_crc: 0 };
 
 /// The result of recovery.
 pub(super) struct Recovered {
@@ -56,8 +59,6 @@ pub(super) struct Recovery<'a> {
     clean: bool,
     /// Whether the index was lost, and could not be made again.
     index_is_lost: bool,
-    /// Whether RocksDB has flushed the index by itself ([`catch_up`]).
-    is_past_checkpoint: bool,
     options: &'a StoreOptions,
     /// Clients may have heard of the groups below this one. After a power failure, also of later ones.
     acknowledged_below: u64,
@@ -82,7 +83,6 @@ impl<'a> Recovery<'a> {
             applier,
             clean,
             index_is_lost,
-            is_past_checkpoint: false,
             options,
             acknowledged_below: EndMark::read(&options.path).unwrap_or(0),
             has_groups_after_end: false,
@@ -91,7 +91,6 @@ impl<'a> Recovery<'a> {
     }
 
     pub(super) fn run(mut self, indexed: Option<Position>) -> Result<Recovered, StoreError> {
-        self.is_past_checkpoint = self.applier.index.is_past_checkpoint()?;
         let names = self.disk.list().map_err(|error| failed(0, &error))?;
         let (mut file_ids, mut moved_file_ids) = (BTreeSet::<u64>::new(), BTreeSet::<u64>::new());
         let mut segment_ids = BTreeSet::<u64>::new();
@@ -109,17 +108,14 @@ impl<'a> Recovery<'a> {
         if self.index_is_lost {
             self.protect_moved_files(&moved_file_ids)?;
         }
+        let checkpoint = indexed.as_ref().map_or(BEGINNING, cursor_at);
+        let (mut cursor, lost_groups) = self.catch_up(&file_ids, checkpoint)?;
+
         // The index keeps the salt of a missing file, so a new one must not take its id.
         let indexed_ids = self.applier.files.keys().filter(|file_id| FileKind::of(**file_id) == FileKind::Moved);
         let next_moved_file_id =
             indexed_ids.chain(&moved_file_ids).max().map_or(FileKind::Moved.first_id(), |file_id| *file_id + 1);
         let highest = file_ids.last().copied().unwrap_or(0).max(self.applier.highest_log_file_id());
-        let mut cursor = match indexed {
-            Some(at) => {
-                Cursor { file_id: at.file_id, position: at.position, sequence: at.sequence, group_crc: at.group_crc }
-            }
-            None => Cursor { file_id: 0, position: 0, sequence: 1, group_crc: 0 },
-        };
         let next_file_id = highest.max(cursor.file_id) + 1;
         let begun_at = cursor.sequence;
         let mut walked = match cursor.file_id {
@@ -157,8 +153,7 @@ impl<'a> Recovery<'a> {
                 None => break,
             }
         }
-        let lost_end = lost_end.or(self.finish_catching_up(&cursor)?);
-        let damage = match lost_end {
+        let damage = match lost_groups.or(lost_end) {
             Some(lost_end) => Some(lost_end),
             None => self.damage_after(&file_ids, &cursor)?,
         };
@@ -189,7 +184,7 @@ impl<'a> Recovery<'a> {
                 }
             }
             leftovers.extend(segment_ids.iter().filter(|file_id| self.applier.salt(**file_id).is_none()));
-            leftovers.extend(self.cut(&mut file_ids, indexed.map_or(0, |at| at.file_id), &cursor)?);
+            leftovers.extend(self.cut(&mut file_ids, checkpoint.file_id, &cursor)?);
             current = match walked {
                 Some(walked) if self.clean && groups_applied == 0 => self.reuse(walked, &cursor)?,
                 Some(walked) => self.seal(walked, &cursor)?,
@@ -237,15 +232,9 @@ impl<'a> Recovery<'a> {
     /// Applies complete groups from the cursor on. Leaves the cursor after the last one.
     fn walk(&mut self, walked: &mut Walked, cursor: &mut Cursor, synced_through: u64) -> Result<(), StoreError> {
         while let Some(group) = walked.group(cursor, synced_through)? {
-            if self.is_past_checkpoint {
-                self.catch_up_with(walked.seed.file_id, &group)?;
-            } else {
-                self.applier.apply(walked.seed.file_id, &group.entries, &group.positions)?;
-                self.applier.publish(&group.entries, |_, _| {});
-            }
-            cursor.position = group.end;
-            cursor.sequence += 1;
-            cursor.group_crc = group.crc;
+            *cursor = cursor_after(cursor, &group);
+            self.applier.apply(cursor, &group.entries, &group.positions)?;
+            self.applier.publish(&group.entries, |_, _| {});
         }
         Ok(())
     }
@@ -491,6 +480,14 @@ impl<'a> Recovery<'a> {
         let file = self.disk.open(&file_name(cursor.file_id)).map_err(|error| failed(cursor.file_id, &error))?;
         Ok(Some(Current { file, seed: walked.seed, size_bytes: walked.length, position: cursor.position }))
     }
+}
+
+fn cursor_at(at: &Position) -> Cursor {
+    Cursor { file_id: at.file_id, position: at.position, sequence: at.sequence, group_crc: at.group_crc }
+}
+
+fn cursor_after(cursor: &Cursor, group: &ReadGroup) -> Cursor {
+    Cursor { file_id: cursor.file_id, position: group.end, sequence: cursor.sequence + 1, group_crc: group.crc }
 }
 
 /// Damage if the file has less than the index knows. The index is flushed only after the record files are on stable storage.

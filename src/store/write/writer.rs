@@ -26,6 +26,7 @@ use super::spool::{Spool, Spooled};
 use super::way::Way;
 use crate::folder::mark_clean_stop;
 use crate::format::record_file::Seed;
+use crate::format::walk::Cursor;
 use crate::format::write_group::{Change, Entry, GroupBuilder, GroupPlace, LaidOut, group_bytes, lay_out};
 use crate::index::apply::{Applier, DeadFile};
 use crate::index::table::{TailBudget, TailRun};
@@ -446,8 +447,9 @@ impl Writer {
         if !entries.iter().all(|entry| self.applier.can_apply(entry)) {
             self.finish_checkpoint(true)?;
         }
-        self.applier.apply(file_id, entries, &laid_out.positions)?;
-        self.end = LogEnd { sequence: place.sequence + 1, group_crc: laid_out.header_crc, file_id, position };
+        let end = Cursor { sequence: place.sequence + 1, group_crc: laid_out.header_crc, file_id, position };
+        self.applier.apply(&end, entries, &laid_out.positions)?;
+        self.end = LogEnd { sequence: end.sequence, group_crc: end.group_crc, file_id, position };
         self.end_mark.set(self.end.sequence, place.seed);
         self.publish(entries, laid_out, place.position);
         Ok(())

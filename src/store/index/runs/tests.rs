@@ -4,6 +4,7 @@ use rocksdb::IteratorMode;
 use super::*;
 use crate::index::Batch;
 use crate::index::fresh::Fresh;
+use crate::index::values::Position;
 
 const PARTITIONS: [LocalId; 3] = [LocalId(1), LocalId(2), LocalId(3)];
 
@@ -30,7 +31,7 @@ fn append(index: &Index, local_id: LocalId, base_offset: i64, value: RunValue) {
         fresh.put_run(RunKey { local_id, base_offset }, value);
         Ok(())
     };
-    index.add(put).expect("add");
+    index.add(Position::default(), put).expect("add");
 }
 
 fn all(index: &Index, local_id: LocalId) -> Vec<Row> {
