@@ -72,7 +72,9 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
                 let turn = turns.acquire().await;
                 let result = match partition.elected_in() {
                     Some(leader_epoch) => catching_panics(prepare_leader(&archiver, &partition, leader_epoch)).await,
-                    None => catching_panics(skip_archive(&archiver, &partition)).await,
+                    None if partition.skips_archive() => catching_panics(skip_archive(&archiver, &partition)).await,
+                    // Another broker was elected during the wait. This one copies from it, and may be in sync soon.
+                    None => Ok(()),
                 };
                 drop(turn);
                 // After an error too: the leader may still have the records on its disk.
