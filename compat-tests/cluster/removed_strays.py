@@ -30,13 +30,15 @@ def move_while_down(controller: Node, former: Node, *, loses_records: bool) -> N
     write(controller, "records", "before")
     if loses_records:
         reassign(controller, "--execute", [2])
-        until_described(controller, r"Replicas: 2\t")
+        until_described(controller, r"\tReplicas: 2\t")
     assert former.stop() == 0
 
     reassign(controller, "--execute", [1])
     if loses_records:
         tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
-    until_described(controller, r"Replicas: 1\t")
+        # Only another change completes the move.
+        reassign(controller, "--execute --additional", [1])
+    until_described(controller, r"\tReplicas: 1\t")
 
 
 @Schedule(seconds=10)
@@ -51,7 +53,11 @@ def test_a_removal_waits_for_a_replica_that_has_missed_an_unclean_election() -> 
         reassign(controller, "--execute", [1, 2])
         eventually("they are saved", lambda: list(log_dirs(former)[0].glob("truncated/records-0/*.committed.log")))
         until_described(controller, r"Isr: \d,\d")
-        tool("nodes", "remove", 2, "--fewer-replicas", "--wait", node=controller)
+
+        tool("nodes", "remove", 2, "--fewer-replicas", node=controller)
+        eventually("it waits for the file", lambda: "has saved records in" in tool("nodes", node=controller))
+        (log_dirs(former)[0] / "truncated").rename(controller.folder / "saved")
+        eventually("it is removed", lambda: is_removed(former))
 
 
 @Schedule(seconds=18)

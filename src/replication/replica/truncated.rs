@@ -343,6 +343,27 @@ pub fn retention(config: &TopicConfig) -> Duration {
     retention_ms.map_or(Duration::MAX, Duration::from_millis)
 }
 
+/// Whether the folder `truncated/` has records that only people delete. Blocks.
+pub(super) fn has_kept_files(root: &Path) -> io::Result<bool> {
+    if !root.try_exists()? {
+        return Ok(false);
+    }
+
+    for folder in fs::read_dir(root)? {
+        let folder = folder?.path();
+        if !folder.is_dir() {
+            continue;
+        }
+        for file in fs::read_dir(folder)? {
+            let file = file?;
+            if is_kept(&file.path()) && file.metadata()?.len() > 0 {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
 /// Deletes the saved files of a log directory that are older than their topic's delay. Blocks.
 ///
 /// # Errors

@@ -8,13 +8,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-use super::{Partition, ReplicaManager};
+use super::{Partition, ReplicaManager, truncated};
 use crate::cluster::decide::plan::{FULL_PERCENT, Usage};
 use crate::cluster::decide::strays::{self, StrayReport};
 use crate::cluster::{Cluster, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::protocol::nodes::DiskUse;
-use crate::store::Health;
+use crate::store::{Health, TRUNCATED};
+use crate::types::blocking::may_block;
 
 /// While replicas move, people watch the progress.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,7 +74,10 @@ async fn stray_report(replicas: &ReplicaManager, cluster: &Cluster, image: &Meta
     if doubts.iter().any(|(_, doubt)| doubt.awaits_check()) {
         replicas.check_strays_soon();
     }
-    Some(StrayReport { broker_epoch, doubts })
+    let folders = replicas.stores().iter().map(|store| store.path().join(TRUNCATED));
+    // What is unreadable is not empty.
+    let saved_in = folders.filter(|folder| may_block(|| truncated::has_kept_files(folder)).unwrap_or(true));
+    Some(StrayReport { broker_epoch, doubts, saved_in: saved_in.map(|folder| folder.display().to_string()).collect() })
 }
 
 /// What a disk must keep of a replica. The rest is in the bucket, and can be evicted.

@@ -118,7 +118,7 @@ impl Model {
         let usage = usage.into_iter().map(|(id, usage)| (id, Arc::new(usage))).collect();
 
         let clean =
-            self.image.brokers().map(|one| (one.id, StrayReport { broker_epoch: one.epoch, doubts: Vec::new() }));
+            self.image.brokers().map(|one| (one.id, StrayReport { broker_epoch: one.epoch, ..StrayReport::default() }));
         let by_broker = clean.chain(self.strays.clone()).map(|(id, report)| (id, Arc::new(report))).collect();
         let strays = StrayReports { by_broker, long_down: self.dead.clone() };
         Facts { usage, dead: self.dead.clone(), strays }

@@ -45,11 +45,13 @@ pub struct StrayReport {
     pub broker_epoch: i64,
     /// Without the strays whose records have another copy, or are deleted.
     pub doubts: Vec<(TopicIdPartition, Doubt)>,
+    /// The folders in which it has saved committed records that the other replicas lack (`replica/truncated.rs`).
+    pub saved_in: Vec<String>,
 }
 
 impl StrayReport {
     pub fn has_findings(&self) -> bool {
-        self.doubts.iter().any(|(_, doubt)| !doubt.awaits_check())
+        !self.saved_in.is_empty() || self.doubts.iter().any(|(_, doubt)| !doubt.awaits_check())
     }
 }
 
@@ -65,7 +67,9 @@ impl StrayReports {
     /// Whether the broker's newest process has said that it has no last copy.
     fn has_passed(&self, image: &MetadataImage, id: BrokerId) -> bool {
         let report = self.by_broker.get(&id).zip(image.broker(id));
-        report.is_some_and(|(report, broker)| report.broker_epoch == broker.epoch && report.doubts.is_empty())
+        report.is_some_and(|(report, broker)| {
+            report.broker_epoch == broker.epoch && report.doubts.is_empty() && report.saved_in.is_empty()
+        })
     }
 
     /// Newer than the one in the metadata.
@@ -130,11 +134,19 @@ pub fn obstacles(image: &MetadataImage, reports: &StrayReports) -> Vec<String> {
         }
 
         sentences.extend(groups.iter().filter_map(|(doubt, ids)| explain(image, broker, *doubt, ids)));
+        let saved_in = reports.by_broker.get(&broker).into_iter().flat_map(|report| &report.saved_in);
+        sentences.extend(saved_in.map(|folder| explain_saved_records(broker, folder)));
         if groups.keys().all(|doubt| doubt.awaits_check()) && !image.is_active(broker) && is_emptied(image, broker) {
             sentences.push(explain_absence(image, broker));
         }
     }
     sentences
+}
+
+fn explain_saved_records(node: BrokerId, folder: &str) -> String {
+    format!(
+        "Node {node} is not removed yet, because it has saved records in {folder} that no replica has. Move that folder to another disk: `ottla store salvage` copies them into a topic. To go on without these records, use `ottla nodes remove {node} --lose-records`."
+    )
 }
 
 fn explain_absence(image: &MetadataImage, node: BrokerId) -> String {
@@ -182,7 +194,7 @@ fn explain(image: &MetadataImage, node: BrokerId, doubt: Doubt, ids: &[TopicIdPa
             format!("{what} whose leader has damaged records. {add_back}: the leader then copies the records")
         }
         Doubt::MissedRewind => format!(
-            "{what} with records that may have been lost in an unclean election or a restore. {add_back}: it then saves such records in truncated/ of its log directory. Copy that folder before you remove the node"
+            "{what} with records that may have been lost in an unclean election or a restore. {add_back}: it then saves such records in truncated/ of its log directory"
         ),
         Doubt::Forgotten => format!(
             "{} {} that the metadata does not know (topic ids: {}). These may be topics that were deleted before the upgrade to 0.3.0, or that a restore has forgotten. To delete the records, stop the node, run `ottla store strays --remove --config server.properties --topic-id ID` for each id, and start it again. To keep them, stop the node, copy its log directories, and use `ottla store salvage` on the records/ folder in each",

@@ -138,7 +138,7 @@ fn a_running_broker_is_removed_only_after_its_own_process_has_reported_no_last_c
     assert!(nodes::complete_removals(&model.image, &model.quorum, &StrayReports::default()).reply.is_empty());
 
     let broker_epoch = model.image.broker(2).unwrap().epoch - 1;
-    model.strays.insert(2, StrayReport { broker_epoch, doubts: Vec::new() });
+    model.strays.insert(2, StrayReport { broker_epoch, ..StrayReport::default() });
     model.settle();
     assert_eq!(model.image.node_mark(2), Some(NodeMark::Leaving(NOTHING)));
 
@@ -153,7 +153,7 @@ fn only_a_finding_holds_up_the_removal_of_a_broker_that_stays_down() {
         let mut model = Model::new(1, 2);
         let id = model.assign_topic(1, &[1], GB);
         let broker_epoch = model.image.broker(2).unwrap().epoch;
-        model.strays.insert(2, StrayReport { broker_epoch, doubts: vec![(id, doubt)] });
+        model.strays.insert(2, StrayReport { broker_epoch, doubts: vec![(id, doubt)], saved_in: Vec::new() });
         assert_eq!(model.remove(2, NOTHING), "");
         model.settle();
         assert_eq!(model.image.node_mark(2), Some(NodeMark::Leaving(NOTHING)));
@@ -205,7 +205,7 @@ fn a_stray_of_an_unknown_topic_is_named_by_its_id() {
     let mut model = Model::new(1, 2);
     let id = TopicIdPartition { topic_id: Uuid::from_u128(7), partition: 0 };
     let broker_epoch = model.image.broker(2).unwrap().epoch;
-    model.strays.insert(2, StrayReport { broker_epoch, doubts: vec![(id, Doubt::Forgotten)] });
+    model.strays.insert(2, StrayReport { broker_epoch, doubts: vec![(id, Doubt::Forgotten)], saved_in: Vec::new() });
     assert_eq!(model.remove(2, NOTHING), "");
 
     let said = strays::obstacles(&model.image, &model.facts().strays).concat();
