@@ -119,7 +119,7 @@ async fn skip_archive(archiver: &Archiver, partition: &Partition) -> Result<(), 
 
     // A fast leader may have evicted more meanwhile. Then it says so, and the replica skips again.
     if from < to && partition.is_tiered() {
-        save_unarchived(partition, archive.start_offset..to, &history.epochs).await?;
+        let _saved = save_unarchived(partition, archive.start_offset..to, &history.epochs).await?;
         partition.start_over(leader_epoch, to, history, reason).await?;
         info!(topic = %partition.topic(), partition = partition.id().partition, from, to, "the bucket has these records; copying only those after them");
     }
@@ -256,7 +256,7 @@ async fn start_at_end(
     }
 
     let seen_end = archive.end_offset();
-    save_unarchived(partition, archive.start_offset..seen_end, &history.epochs).await?;
+    let _saved = save_unarchived(partition, archive.start_offset..seen_end, &history.epochs).await?;
     Ok(partition.start_over(leader_epoch, seen_end, history, Reason::Evicted { seen_end }).await?)
 }
 
@@ -275,7 +275,7 @@ async fn prepare_leader(
     let (log_end, archive_end) = (log.end_offset(), archive.end_offset());
     match &archive.chain {
         None if log_end < archive_end => {
-            save_unarchived(partition, archive_end..archive_end, &Epochs::default()).await?;
+            let _saved = save_unarchived(partition, archive_end..archive_end, &Epochs::default()).await?;
             partition.start_over(leader_epoch, archive_end, History::default(), Reason::LogStart).await?
         }
         Some(chain) if log_end < archive_end || diverges(archiver, partition, chain).await? => {
@@ -449,7 +449,7 @@ async fn download(
         for segment in segments.iter().filter(|segment| segment.base_offset <= last_offset) {
             bucket.verify(id, segment).await?;
         }
-        save_unarchived(partition, start_offset..chain.end_offset(), &epochs_of(&newest)).await?;
+        let _saved = save_unarchived(partition, start_offset..chain.end_offset(), &epochs_of(&newest)).await?;
         partition.start_over(leader_epoch, start_offset, History::default(), Reason::LogStart).await?;
     }
     for segment in segments {

@@ -307,6 +307,8 @@ pub struct Partition {
     compared_in: AtomicI32,
     /// The leader from which this process has got the last records, perhaps this broker. -1: none.
     tail_source: AtomicI32,
+    /// See [`super::truncated::SavedTail`].
+    tail_lock: tokio::sync::Mutex<()>,
     gap: Gap,
     lost_tail: lost_tail::LostTail,
     handover: handover::HandoverState,
@@ -405,6 +407,7 @@ impl Partition {
             checkpoint: AtomicI64::new(0),
             compared_in: AtomicI32::new(-1),
             tail_source: AtomicI32::new(-1),
+            tail_lock: tokio::sync::Mutex::default(),
             gap: Gap::default(),
             lost_tail: lost_tail::LostTail::default(),
             handover: handover::HandoverState::default(),

@@ -45,9 +45,20 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The tails whose last attempt began on a full disk. It has cost little, so the next one comes as soon as there is space.
 static AWAIT_SPACE: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
+/// Keep it until the log is truncated. The fetchers of two leaders, the mender and the archive can all find the same
+/// tail. Two saves at once would overwrite each other's file, or delete it as a duplicate.
+#[must_use]
+pub(crate) struct SavedTail<'a> {
+    _exclusive: tokio::sync::MutexGuard<'a, ()>,
+}
+
 /// Saves the records that following this leader removes. If that fails, replication goes on, unless
 /// they must stay and the disk has no room for them.
-pub(super) async fn save(partition: &Partition, leader: &LeaderLog, mut cut: i64) -> Result<(), LogError> {
+pub(super) async fn save<'a>(
+    partition: &'a Partition,
+    leader: &LeaderLog,
+    mut cut: i64,
+) -> Result<SavedTail<'a>, LogError> {
     let log = partition.log();
     // Whoever has raised the leader's log start never saw the lost records, and nothing shows where they begin.
     if cut.min(log.end_offset()) <= leader.log_start_offset && partition.has_missed_rewind() {
@@ -67,17 +78,17 @@ pub(super) async fn save(partition: &Partition, leader: &LeaderLog, mut cut: i64
 }
 
 /// As [`save`], for records that the leader's machine has forgotten. Any of them may have been acknowledged.
-pub(super) async fn save_fork(partition: &Partition, cut: i64) -> Result<(), LogError> {
+pub(super) async fn save_fork(partition: &Partition, cut: i64) -> Result<SavedTail<'_>, LogError> {
     save_from(partition, cut, true, false).await
 }
 
 /// As [`save`], before a replica starts over from an archive with these offsets and epochs. After an unclean election,
 /// the archive can have other records at the same offsets.
-pub(crate) async fn save_unarchived(
-    partition: &Partition,
+pub(crate) async fn save_unarchived<'a>(
+    partition: &'a Partition,
     archived: Range<i64>,
     epochs: &Epochs,
-) -> Result<(), LogError> {
+) -> Result<SavedTail<'a>, LogError> {
     let log = partition.log();
     let own_epochs = log.epochs()?;
     let start_offset = archived.start.max(log.start_offset());
@@ -104,7 +115,23 @@ pub(crate) async fn save_unarchived(
     save_from(partition, cut, has_missed_rewind || may_be_last_copy || cut < partition.high_watermark(), false).await
 }
 
-async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copied_anew: bool) -> Result<(), LogError> {
+async fn save_from(
+    partition: &Partition,
+    cut: i64,
+    was_committed: bool,
+    is_copied_anew: bool,
+) -> Result<SavedTail<'_>, LogError> {
+    let exclusive = partition.tail_lock().try_lock().map_err(|_| LogError::Truncating(partition.id()))?;
+    write_tail(partition, cut, was_committed, is_copied_anew).await?;
+    Ok(SavedTail { _exclusive: exclusive })
+}
+
+async fn write_tail(
+    partition: &Partition,
+    cut: i64,
+    was_committed: bool,
+    is_copied_anew: bool,
+) -> Result<(), LogError> {
     let log = partition.log();
     let offsets = cut.max(log.start_offset())..log.end_offset();
     if offsets.is_empty() {
@@ -158,7 +185,7 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
         Err(error) if may_be_needed && error.kind() != io::ErrorKind::InvalidData => {
             // They may be acknowledged: an only replica stores no high watermark, and restored metadata can forget it.
             let _ = may_block(|| fs::remove_file(&path));
-            return Box::pin(save_from(partition, cut, true, is_copied_anew)).await;
+            return Box::pin(write_tail(partition, cut, true, is_copied_anew)).await;
         }
         Err(error) if was_committed => {
             error!(%topic, partition = index, ?offsets, %file, %error, "cannot save all committed records before truncating them");

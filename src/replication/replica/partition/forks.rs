@@ -100,7 +100,7 @@ impl Partition {
         leaders: &dyn Leaders,
     ) -> Result<(), ReplicaError> {
         let reopened = reopening::open_at_fork(leaders, self, leader_epoch, offset).await?;
-        truncated::save_fork(self, offset).await?;
+        let _saved = truncated::save_fork(self, offset).await?;
         let needs_refill = self.plan_refill(offset).await?;
 
         let truncated = {

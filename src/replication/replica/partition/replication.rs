@@ -350,9 +350,21 @@ impl Partition {
         }
     }
 
+    pub(in crate::replica) fn tail_lock(&self) -> &tokio::sync::Mutex<()> {
+        &self.tail_lock
+    }
+
     /// While the tail has no room, the log still drops what the leader has deleted before it. That may make the room.
-    async fn save_tail(&self, leader: &LeaderLog, leader_epoch: LeaderEpoch, cut: i64) -> Result<(), ReplicaError> {
-        let Err(error) = truncated::save(self, leader, cut).await else { return Ok(()) };
+    async fn save_tail(
+        &self,
+        leader: &LeaderLog,
+        leader_epoch: LeaderEpoch,
+        cut: i64,
+    ) -> Result<truncated::SavedTail<'_>, ReplicaError> {
+        let error = match truncated::save(self, leader, cut).await {
+            Ok(saved) => return Ok(saved),
+            Err(error) => error,
+        };
 
         // Keeps one record before the tail. If a compacted log began at the tail, the next attempt would take it for a
         // log that has missed tombstones, and drop the tail unsaved.
@@ -401,7 +413,7 @@ impl Partition {
             false => None,
         };
         let needs_refill = self.plan_refill(cut).await?;
-        self.save_tail(&leader, leader_epoch, cut).await?;
+        let _saved = self.save_tail(&leader, leader_epoch, cut).await?;
 
         let removes_epoch = match leader.location {
             Location::Diverges { epoch, .. } => cut < end_offset && log.epoch_at(end_offset - 1)? > Some(epoch),
