@@ -259,10 +259,11 @@ impl FutureLog {
 
     /// Removes what the log does not have any more, at both ends.
     async fn follow_ends(&self) -> Result<(), LogError> {
-        self.truncate(self.log.truncated_to.swap(i64::MAX, Ordering::AcqRel)).await?;
+        let truncated_to = self.log.truncated_to.swap(i64::MAX, Ordering::AcqRel);
+        self.truncate(truncated_to).await?;
         let (start, end) = (self.log.start_offset(), self.end_offset());
         if let Some(prefix) = &self.prefix {
-            let still_fits = start == prefix.end_offset && end >= start;
+            let still_fits = start == prefix.end_offset && end >= start && truncated_to >= prefix.markers_end;
             return if still_fits { Ok(()) } else { Err(LogError::Truncating(self.log.id)) };
         }
         // A start behind the copy's end moves the end, too. Then the batch that holds the start could not be copied.

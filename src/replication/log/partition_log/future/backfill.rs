@@ -24,6 +24,8 @@ pub(super) struct Prefix {
     pub end_offset: i64,
     /// They take the place of the log's rows with the same keys.
     pub rows: Vec<StateRow>,
+    /// The offset after the last abort marker that they name. A truncation below it makes them wrong.
+    pub markers_end: i64,
 }
 
 /// Dropping it deletes the copy.
@@ -75,7 +77,7 @@ impl Backfill {
     pub async fn begin(log: &Arc<PartitionLog>, start_offset: i64) -> Result<Option<Self>, LogError> {
         let Some(unchanged) = log.keep_content() else { return Ok(None) };
         log.truncated_to.store(i64::MAX, Ordering::Release);
-        let prefix = Prefix { start_offset, end_offset: log.start_offset(), rows: Vec::new() };
+        let prefix = Prefix { start_offset, end_offset: log.start_offset(), rows: Vec::new(), markers_end: 0 };
 
         let copy = FutureLog::create(Arc::clone(log), Arc::clone(&log.place().store)).await?;
         copy.discard();
@@ -118,6 +120,7 @@ impl Backfill {
 
         for transaction in merged(aborted, own).values() {
             copy.log.last_aborted.append(transaction.last_offset);
+            prefix.markers_end = transaction.last_offset + 1;
             let (key, value) = transaction.row();
             prefix.rows.push(StateRow { kind: StateKind::AbortedTransaction, key, value: Some(value) });
         }
