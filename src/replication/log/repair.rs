@@ -92,6 +92,7 @@ pub async fn has_free_offsets(log: &PartitionLog, from_offset: i64) -> Result<bo
 /// Returns false if the log has changed meanwhile.
 pub async fn restore_commit_markers(log: &PartitionLog, mended_from: i64, evicted: &[i64]) -> Result<bool, LogError> {
     // In this order, because appends may go on.
+    let truncations = log.truncations();
     let end_offset = log.end_offset();
     let mut commits = Commits::of(log, end_offset)?;
     commits.unended.extend(evicted.iter().map(|producer_id| (*producer_id, log.start_offset())));
@@ -107,6 +108,8 @@ pub async fn restore_commit_markers(log: &PartitionLog, mended_from: i64, evicte
 
     for (offset, producer_id) in commits.lost_markers() {
         let mut patch = log.begin_patch(offset..offset + 1, 1).await?;
+        // A truncation may have removed the marker. Then the transaction is open again, and the leader may abort it.
+        log.check_untruncated(truncations)?;
         patch.put_marker(log, offset, producer_id, true)?;
         if patch.damage.is_some() || !patch.apply(log).await? {
             return Ok(false);
