@@ -514,10 +514,15 @@ async fn retention_by_size_does_not_count_truncated_records() {
         end_offset: i64::MAX,
         untimed_end_offset: 0,
     };
-    assert_eq!(log.retain(retention, Reason::Retention).await, Ok(Some(5)), "five batches, and the truncated run");
+    assert_eq!(log.retain(retention, Reason::Retention, || false).await, Ok(None));
+    assert_eq!(
+        log.retain(retention, Reason::Retention, || true).await,
+        Ok(Some(5)),
+        "five batches, and the truncated run"
+    );
 
     (0..5).for_each(|_| append_plain(&log));
-    assert_eq!(log.retain(retention, Reason::Retention).await, Ok(Some(11)));
+    assert_eq!(log.retain(retention, Reason::Retention, || true).await, Ok(Some(11)));
 }
 
 #[tokio::test(start_paused = true)]

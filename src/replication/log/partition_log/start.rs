@@ -39,10 +39,16 @@ impl PartitionLog {
 
     /// Moves the log start offset over the records that `retention` removes. Returns the new start if it has moved.
     /// After a crash of the machine, the next check may have to repeat this.
-    pub async fn retain(self: &Arc<Self>, retention: Retention, reason: Reason) -> Result<Option<i64>, LogError> {
-        let before = self.start_offset();
+    /// `still_applies` is asked after the search, which takes long on a slow disk.
+    pub async fn retain(
+        self: &Arc<Self>,
+        retention: Retention,
+        reason: Reason,
+        still_applies: impl Fn() -> bool,
+    ) -> Result<Option<i64>, LogError> {
+        let (before, truncations) = (self.start_offset(), self.truncations());
         let retained_from = self.retained_from(retention).await?;
-        if retained_from <= before {
+        if retained_from <= before || self.truncations() != truncations || !still_applies() {
             return Ok(None);
         }
         let after = self.advance_start_offset(retained_from, reason).await?;

@@ -3,6 +3,7 @@
 //! Kafka ages records without a timestamp by the time of their segment file. Here, the first check that meets one notes
 //! the time and the high watermark. All such records below it expire a retention later.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Partition, ReplicaError};
@@ -28,6 +29,7 @@ impl Partition {
         if !config.cleanup_delete || self.is_tiered() || self.gone.load(Ordering::Acquire) {
             return Ok(None);
         }
+        let is_unchanged = || Arc::ptr_eq(&config, &self.config());
         let retention = Retention {
             older_than_ms: (config.retention_ms >= 0).then(|| time.expired_before_ms(config.retention_ms)),
             keep_bytes: u64::try_from(config.retention_bytes).ok(),
@@ -36,7 +38,11 @@ impl Partition {
         };
         let Some(older_than_ms) = retention.older_than_ms else {
             let is_limited = retention.keep_bytes.is_some();
-            return Ok(if is_limited { self.log.retain(retention, Reason::Retention).await? } else { None });
+            return Ok(if is_limited {
+                self.log.retain(retention, Reason::Retention, is_unchanged).await?
+            } else {
+                None
+            });
         };
 
         let furthest_start = self.log.retained_from(retention).await?;
@@ -48,7 +54,8 @@ impl Partition {
         let sighting = may_block(|| self.last_sighting())?.filter(|seen| seen.at_ms <= time.now_ms);
         let expired = sighting.filter(|seen| seen.at_ms < older_than_ms);
         let untimed_end_offset = expired.map_or(0, |seen| seen.end_offset);
-        let moved = self.log.retain(Retention { untimed_end_offset, ..retention }, Reason::Retention).await?;
+        let moved =
+            self.log.retain(Retention { untimed_end_offset, ..retention }, Reason::Retention, is_unchanged).await?;
 
         let start_offset = self.log.start_offset();
         let is_ageing = expired.is_none() && sighting.is_some_and(|seen| seen.end_offset > start_offset);
