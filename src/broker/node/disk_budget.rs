@@ -23,7 +23,7 @@ mod taken_mark;
 
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use crate::api::Broker;
@@ -40,11 +40,15 @@ pub use survey::Survey;
 const NEAR: Duration = Duration::from_millis(100);
 const FAR: Duration = Duration::from_secs(1);
 
+/// An older measurement, or request of a follower, deletes nothing: a person may have made room since.
+const OUTDATED_AFTER: Duration = Duration::from_secs(3);
+
 struct Budget {
     broker: Arc<Host>,
     deleter: Deleter,
     balancer: Balancer,
     leaders: Leaders,
+    measured_at: Instant,
 }
 
 /// What one check of all log directories has found.
@@ -78,11 +82,13 @@ pub async fn watch(broker: Arc<Host>, survey: Survey, losses: Arc<Losses>) {
         balancer: Balancer::default(),
         leaders: Leaders::new(&broker),
         broker: Arc::clone(&broker),
+        measured_at: Instant::now(),
     };
     loop {
         budget.deleter.serve_followers().await;
 
         let mut round = Round::default();
+        budget.measured_at = Instant::now();
         let measured = pools.measure(u64::try_from(broker.config().disk_budget_bytes).ok());
         let targets = pools.targets(&broker.config());
         for (pool, level) in pools.all_mut().zip(measured) {
@@ -185,6 +191,7 @@ impl Budget {
         let (room_comes, obstacle) = match relief {
             Relief::Moving => (true, None),
             Relief::NothingFits { log_dir } => (false, Some(Obstacle::OtherDirectory { log_dir })),
+            Relief::NoRoom if self.measured_at.elapsed() > OUTDATED_AFTER => (true, None),
             Relief::NoRoom => self.delete(pool, level, &deletable, counted_bytes).await,
         };
         pool.expect_space(space_comes || (room_comes && !level.is_taken));

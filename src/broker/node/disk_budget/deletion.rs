@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
-use super::Host;
 use super::cache::uses_bucket;
 use super::choice::{self, Bounds, Cut};
 use super::leaders::Leaders;
 use super::survey::Survey;
+use super::{FAR, Host, OUTDATED_AFTER};
 use crate::config::disk_full::DiskFullPolicy;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::log::removal::Reason;
@@ -117,6 +117,7 @@ pub struct Deleter {
     warned_at: Option<Instant>,
     told_at: HashMap<TopicIdPartition, Instant>,
     asked: HashMap<TopicIdPartition, Asked>,
+    requests_taken_at: Instant,
 }
 
 impl Deleter {
@@ -128,6 +129,7 @@ impl Deleter {
             warned_at: None,
             told_at: HashMap::new(),
             asked: HashMap::new(),
+            requests_taken_at: Instant::now(),
         }
     }
 
@@ -157,6 +159,9 @@ impl Deleter {
                 continue;
             }
 
+            if !Policy::current(&self.broker).may_delete(&partition) {
+                continue;
+            }
             leaders.ask_to_delete(&partition, offset);
             if self.asked_for(&partition) < LEADER_PATIENCE {
                 deleted.awaits_leaders = true;
@@ -180,10 +185,7 @@ impl Deleter {
 
     /// Deletes what followers have asked for, if this broker's policy allows it too.
     pub async fn serve_followers(&mut self) {
-        let requests = self.broker.replicas.space().deletion_requests.take();
-        if requests.is_empty() || !self.refresh().await {
-            return;
-        }
+        let requests = self.fresh_requests().await;
 
         let image = self.broker.cluster.image();
         for DeletionRequest { follower, id, leader_epoch, offset } in requests {
@@ -196,6 +198,21 @@ impl Deleter {
                 self.delete(&partition, offset, follower).await;
             }
         }
+    }
+
+    /// A follower repeats its request for as long as it is full. None while it is unknown how far the groups have read.
+    async fn fresh_requests(&mut self) -> Vec<DeletionRequest> {
+        let broker = Arc::clone(&self.broker);
+        let queue = &broker.replicas.space().deletion_requests;
+        let knows_reads = !queue.is_empty() && self.refresh().await;
+
+        if knows_reads && self.requests_taken_at.elapsed() > OUTDATED_AFTER {
+            queue.take();
+            let _ = timeout(FAR, queue.some()).await;
+        }
+        self.requests_taken_at = Instant::now();
+        let requests = queue.take();
+        if knows_reads { requests } else { Vec::new() }
     }
 
     /// Deletes the records before `offset`, because the disk of `full_broker` is full. Returns about their size.
