@@ -5,14 +5,15 @@
 //! not stored: only the consumer's own commit counts.
 
 use kafka_protocol::ResponseError;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use tracing::debug;
 
 use super::GroupCoordinator;
-use super::lost_tails::PartitionLeaders;
+use super::lost_tails::{PartitionLeaders, outdated_among};
 use super::requests::{FetchRequest, FetchedOffset, FetchedTopic};
 use super::shard::GroupShard;
+use super::shard::lost_tails::Outdated;
 use crate::client::offsets::{EARLIEST, Partition, list_once};
 use crate::cluster::MetadataImage;
 use crate::coordinator::runtime::Effects;
@@ -25,17 +26,26 @@ fn is_missing(fetched: &FetchedOffset) -> bool {
 }
 
 impl GroupCoordinator {
+    /// `checked` is from [`Self::correct_before_fetch`].
+    ///
     /// # Errors
     /// `CoordinatorLoadInProgress` while a leader does not tell a log start that is needed: all clients retry then.
     pub(super) async fn fetch_or_stand_in(
         &self,
         group: Arc<str>,
         request: FetchRequest,
+        checked: Option<HashSet<Outdated>>,
     ) -> Result<Vec<FetchedTopic>, ResponseError> {
         // Consumers name their partitions. Tools that ask for all want to see what is stored.
         let names_partitions = request.topics.is_some();
         let asked = Arc::clone(&group);
         let fetch = move |shard: &mut GroupShard, _: &mut Effects<GroupShard>| {
+            // A transaction that has ended since the check may have brought another offset from before the loss.
+            if let Some(checked) = &checked
+                && !outdated_among(shard, &asked, &request).iter().all(|one| checked.contains(one))
+            {
+                return Err(ResponseError::CoordinatorLoadInProgress);
+            }
             shard.fetch_offsets(&asked, &request).map(|fetched| (fetched, shard.may_have_lost_offsets()))
         };
         let (mut fetched, may_have_lost_offsets) = match names_partitions {

@@ -8,13 +8,14 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::warn;
 
 use super::GroupCoordinator;
 use super::requests::{FetchRequest, TopicResults};
+use super::shard::GroupShard;
 use super::shard::lost_tails::{Losses, Outdated};
 use crate::cluster::decide::losses::is_given_up;
 use crate::cluster::decide::rewinds::Rewind;
@@ -129,26 +130,35 @@ impl PartitionLeaders {
     }
 }
 
+/// The offsets that this request asks for, and that are from before a lost tail.
+pub(super) fn outdated_among(shard: &GroupShard, group: &Arc<str>, request: &FetchRequest) -> Vec<Outdated> {
+    let mut outdated = shard.outdated_offsets(Some(group));
+    if let Some(topics) = &request.topics {
+        outdated.retain(|Outdated { key, .. }| {
+            topics.iter().any(|topic| topic.name == key.topic && topic.partitions.contains(&key.partition))
+        });
+    }
+    outdated
+}
+
 impl GroupCoordinator {
+    /// Returns the offsets that it has checked. `None` if no partition has lost its tail.
+    ///
     /// # Errors
     /// `CoordinatorLoadInProgress` while a leader does not answer: all clients retry then.
     pub(super) async fn correct_before_fetch(
         &self,
         group: &Arc<str>,
         request: &FetchRequest,
-    ) -> Result<(), ResponseError> {
+    ) -> Result<Option<HashSet<Outdated>>, ResponseError> {
         if !self.environment.topics().image.has_lost_tails() {
-            return Ok(());
+            return Ok(None);
         }
 
         let partition = self.partition_for(group);
-        let group = Arc::clone(group);
-        let mut outdated = self.read(partition, move |shard| shard.outdated_offsets(Some(&group))).await?;
-        if let Some(topics) = &request.topics {
-            outdated.retain(|Outdated { key, .. }| {
-                topics.iter().any(|topic| topic.name == key.topic && topic.partitions.contains(&key.partition))
-            });
-        }
+        let (group, request) = (Arc::clone(group), request.clone());
+        let mut outdated = self.read(partition, move |shard| outdated_among(shard, &group, &request)).await?;
+        let checked = outdated.iter().cloned().collect();
 
         // The others need no write now, which could fail.
         let answers = Box::pin(self.ask_leaders(&outdated)).await;
@@ -156,7 +166,7 @@ impl GroupCoordinator {
 
         match self.correct(partition, outdated, answers).await? {
             Some(_) => Err(ResponseError::CoordinatorLoadInProgress),
-            None => Ok(()),
+            None => Ok(Some(checked)),
         }
     }
 

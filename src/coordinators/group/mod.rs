@@ -318,7 +318,7 @@ impl GroupCoordinator {
     ) -> Result<Vec<FetchedTopic>, ResponseError> {
         let group: Arc<str> = group_id.into();
         let fetched = match self.correct_before_fetch(&group, &request).await {
-            Ok(()) => self.fetch_or_stand_in(group, request).await,
+            Ok(checked) => self.fetch_or_stand_in(group, request, checked).await,
             Err(error) => Err(error),
         };
         // Consumers before Kafka 3.9 do not expect CoordinatorNotAvailable here. After NotCoordinator they retry, and

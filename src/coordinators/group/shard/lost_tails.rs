@@ -11,13 +11,14 @@ use crate::group::records::{CommittedOffset, offset_record};
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// The lost tails of a partition that an offset does not take into account.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::group) struct Losses {
     pub id: TopicIdPartition,
     pub first: LeaderEpoch,
     pub last: LeaderEpoch,
 }
 
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub(in crate::group) struct Outdated {
     pub key: OffsetKey,
     pub offset: i64,
