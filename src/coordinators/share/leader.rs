@@ -561,7 +561,7 @@ impl ShareLeaders {
                 let leads = led.partition.check_leader(led.leader_epoch).is_ok();
                 let letters = if leads { led.delivery.lock().letters(&limits) } else { Vec::new() };
                 if !letters.is_empty() {
-                    if leaders.dead_letters.write(&led.id, &led.partition, &letters).await.is_ok() {
+                    if leaders.dead_letters.write(&led.id, &led.partition, led.leader_epoch, &letters).await.is_ok() {
                         led = leaders.known(&led.id).unwrap_or(led);
                         leaders.archive(&led, &letters).await;
                     }

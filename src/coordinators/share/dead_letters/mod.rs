@@ -34,6 +34,7 @@ use crate::protocol::record_batch::{BatchView, Batches};
 use crate::protocol::records::{Record, RecordReader};
 use crate::replica::partition::{Acks, ReplicaError};
 use crate::replica::{Partition, ReplicaManager, produced};
+use crate::types::LeaderEpoch;
 use crate::types::blocking::may_block;
 use crate::types::budget::{Budget, Reservation};
 use crate::types::limits::DECOMPRESSED_BATCH_MAX_BYTES;
@@ -80,11 +81,12 @@ impl DeadLetters {
     /// take them.
     ///
     /// # Errors
-    /// This broker has lost the partition while it waited for a record. The next leader writes the letters.
+    /// `leader_epoch` has ended before all records were read. The next leader writes the letters.
     pub async fn write(
         &self,
         id: &SharePartitionId,
         source: &Arc<Partition>,
+        leader_epoch: LeaderEpoch,
         letters: &[Letters],
     ) -> Result<(), ReplicaError> {
         let origin = Origin { topic: source.topic(), partition: id.partition, group_id: &id.group_id };
@@ -109,7 +111,7 @@ impl DeadLetters {
         };
         for letters in letters {
             if copies {
-                post.put_copies(source, letters).await?;
+                post.put_copies(source, leader_epoch, letters).await?;
             } else {
                 post.put_each(letters, letters.first_offset, letters.last_offset).await;
             }
@@ -304,7 +306,12 @@ impl Post<'_> {
     }
 
     /// Copies these records. Those that have left the log are only described.
-    async fn put_copies(&mut self, source: &Arc<Partition>, letters: &Letters) -> Result<(), ReplicaError> {
+    async fn put_copies(
+        &mut self,
+        source: &Arc<Partition>,
+        leader_epoch: LeaderEpoch,
+        letters: &Letters,
+    ) -> Result<(), ReplicaError> {
         let (mut at, mut opened_bytes) = (letters.first_offset, OPENED_BYTES);
         while at <= letters.last_offset && self.closed.is_none() {
             let from_offset = at.max(source.start_offset());
@@ -312,6 +319,8 @@ impl Post<'_> {
                 break;
             }
             let Some((records, _memory)) = self.office.read(source, from_offset, opened_bytes).await? else { break };
+            // After an unclean election, other records can have these offsets.
+            source.check_leader(leader_epoch)?;
             match self.put_from(&records, letters, at, opened_bytes).await {
                 Copied::Until(next) if next <= at => break,
                 Copied::Until(next) => at = next,
