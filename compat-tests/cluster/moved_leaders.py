@@ -53,6 +53,10 @@ class Writer:
         assert self.acknowledged and not lost, f"{len(lost)} of {len(self.acknowledged)} records are lost"
 
 
+def describe(node: Node) -> str:
+    return tool("topics", "--describe", "--topic", "records", node=node)
+
+
 @contextlib.contextmanager
 def lagging(follower: Node, writer: Writer, hang_s: float = 1) -> Iterator[None]:
     """The follower stays in sync, but lacks the newest records until `hang_s` after the block has begun."""
@@ -107,7 +111,7 @@ def test_preferred_elections_under_load_keep_all_records() -> None:
             for replicas in [[2, 3], [3, 2]] * 3:
                 move(controller, replicas)
                 tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=controller)
-        assert "\tLeader: 3\t" in tool("topics", "--describe", "--topic", "records", node=controller)
+        assert "\tLeader: 3\t" in describe(controller)
         writer.check(controller)
 
 
@@ -126,7 +130,7 @@ def elect_a_follower_that_hangs(hang_s: float, replicas: str, min_in_sync: int) 
         with lagging(follower, writer, hang_s):
             tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=controller)
 
-        assert "\tLeader: 3\t" in tool("topics", "--describe", "--topic", "records", node=controller)
+        assert "\tLeader: 3\t" in describe(controller)
         cluster.restart(away)
         until_in_sync(cluster, len(replicas.split(":")), "records")
         writer.check(controller)
@@ -158,7 +162,7 @@ def test_a_leader_is_not_unregistered_in_favour_of_an_eligible_replica() -> None
         controller, leader, follower = cluster.nodes.values()
         create(controller, "records", "2:3", "--config", "min.insync.replicas=2")
         assert follower.stop() == 0
-        eventually("it is eligible", lambda: "\tElr: 3\t" in tool("topics", "--describe", "--topic", "records", node=controller))
+        eventually("it is eligible", lambda: "\tElr: 3\t" in describe(controller))
         writer = Writer(controller)
         writer.write(10)
 
@@ -168,6 +172,86 @@ def test_a_leader_is_not_unregistered_in_favour_of_an_eligible_replica() -> None
         cluster.restart(follower)
         until_in_sync(cluster, 2, "records")
         tool("cluster", "unregister", "--id", leader.node_id, node=controller)
+        writer.check(controller)
+
+
+def test_a_leader_that_stops_alone_keeps_its_partition_from_an_eligible_replica() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, leader, follower = cluster.nodes.values()
+        create(controller, "records", "2:3", "--config", "min.insync.replicas=2")
+        assert follower.stop() == 0
+        eventually("it is eligible", lambda: "\tElr: 3\t" in describe(controller))
+        writer = Writer(controller)
+        writer.write(10)
+
+        assert leader.stop() == 0
+        cluster.restart(follower)
+        assert "\tLeader: none\t" in describe(controller), describe(controller)
+
+        cluster.restart(leader)
+        until_in_sync(cluster, 2, "records")
+        writer.check(controller)
+
+
+def test_an_eligible_replica_takes_over_from_a_stopped_leader_that_has_nothing_more() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, leader, follower = cluster.nodes.values()
+        create(controller, "records", "2:3", "--config", "min.insync.replicas=2")
+        writer = Writer(controller)
+        writer.write(10)
+        eventually("all is committed", lambda: len(read_all(controller.bootstrap, "records", 1, "")) == 10)
+
+        assert follower.stop() == 0
+        assert leader.stop() == 0
+        cluster.restart(follower)
+        eventually("it leads", lambda: "\tLeader: 3\t" in describe(controller))
+
+
+def stop_while_a_follower_hangs(replicas: str, next_leader: str) -> None:
+    """Broker 2 leads, and 3 hangs for longer than a stop waits."""
+    with Cluster(voters=1, outside=3, settings={"min.insync.replicas": 1, "broker.session.timeout.ms": 120_000}) as cluster:
+        controller, leader, follower, _ = cluster.nodes.values()
+        create(controller, "records", replicas)
+        writer = Writer(controller)
+        writer.write(10)
+
+        pause(follower)
+        writer.write(50, padding_bytes=100_000)
+        assert leader.stop() == 0
+        resume(follower)
+        assert f"\tLeader: {next_leader}\t" in describe(controller), describe(controller)
+
+        cluster.restart(leader)
+        until_in_sync(cluster, len(replicas.split(":")), "records")
+        writer.check(controller)
+
+
+def test_a_stop_passes_over_a_follower_that_hangs() -> None:
+    stop_while_a_follower_hangs("2:3:4", next_leader="4")
+
+
+def test_a_partition_waits_for_its_stopped_leader_if_the_only_follower_hangs() -> None:
+    stop_while_a_follower_hangs("2:3", next_leader="none")
+
+
+def test_a_leader_with_a_full_disk_waits_for_a_successor_that_hangs() -> None:
+    settings = {"min.insync.replicas": 1, "broker.session.timeout.ms": 120_000, "ottla.disk.full.policy": "refuse"}
+    with Cluster(voters=1, outside=2, settings=settings) as cluster:
+        controller, leader, follower = cluster.nodes.values()
+        create(controller, "records", "2:3")
+        writer = Writer(controller)
+        writer.write(10)
+        its_configs = ("configs", "--entity-type", "brokers", "--entity-name", leader.node_id, "--alter")
+
+        pause(follower)
+        writer.write(200, padding_bytes=100_000)
+        tool(*its_configs, "--add-config", f"ottla.disk.budget.bytes={16 << 20}", node=leader)
+        eventually("its disk is full", lambda: "low on space" in leader.log)
+        # Its refusal makes the leader want to leave. The producer repeats it until the successor takes it.
+        threading.Timer(4, resume, [follower]).start()
+        writer.write(1)
+
+        assert "\tLeader: 3\t" in describe(controller)
         writer.check(controller)
 
 
@@ -197,5 +281,5 @@ def test_a_move_keeps_the_records_behind_a_high_watermark_that_stands_still() ->
         writer.write(500, padding_bytes=100_000)
         resume(new)
 
-        eventually("it has moved", lambda: "\tReplicas: 2\t" in tool("topics", "--describe", "--topic", "records", node=old))
+        eventually("it has moved", lambda: "\tReplicas: 2\t" in describe(old))
         writer.check(new)

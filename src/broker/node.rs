@@ -102,9 +102,6 @@ use signals::Signals;
 /// How long requests in progress may take when the node stops.
 const DRAIN_BOUND: Duration = Duration::from_millis(300);
 
-/// How long a stop waits for followers to copy the newest records.
-const COPY_BOUND: Duration = Duration::from_secs(2);
-
 /// How long other nodes' requests may take when the node stops.
 const LAST_ANSWERS_BOUND: Duration = Duration::from_millis(50);
 
@@ -575,10 +572,11 @@ impl Node {
     pub async fn stop(self) {
         let Self { broker, server, controllers, tasks, compactor, http, adopted, witness, status } = self;
         status.progress.stops();
-        let serving = broker.cluster.image();
+        let mut serving = broker.cluster.image();
         broker.transactions.note_settled_before_stop().await;
         if broker.config().controlled_shutdown_enable {
-            let _ = tokio::time::timeout(COPY_BOUND, broker.replicas.prepare_stop()).await;
+            crate::replica::draining::before_stop(&broker.replicas, &broker.cluster).await;
+            serving = broker.cluster.image();
             broker.cluster.leave().await;
         }
         server.stop(DRAIN_BOUND).await;

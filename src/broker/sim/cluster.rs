@@ -14,6 +14,7 @@ mod disk_policies;
 mod divergence;
 mod faults;
 mod full_disks;
+mod handovers;
 mod late_brokers;
 mod machine;
 mod memory_snapshots;
@@ -55,7 +56,7 @@ use crate::protocol::record_batch::{BatchView, Batches, NO_TIMESTAMP};
 use crate::replica::manager::ReplicaOptions;
 use crate::replica::partition::Acks;
 use crate::replica::replicator::{Replicator, ReplicatorOptions};
-use crate::replica::{Partition, ReplicaManager};
+use crate::replica::{Partition, ReplicaManager, draining};
 use crate::types::time::{Clock, SharedClock};
 use crate::types::{BrokerId, TopicIdPartition, task};
 use faults::LATECOMER;
@@ -484,6 +485,7 @@ impl World {
         if let Some(process) = process {
             self.note(format!("{id} is stopped"));
             process.life.go_on();
+            draining::before_stop(&process.replicas, &process.cluster).await;
             process.cluster.leave().await;
             drop(process);
             self.kill(id).await;

@@ -14,7 +14,7 @@ use super::decide::isr::IsrChange;
 use super::decide::losses::{self, FoundDirectory, Lacks, Losses};
 use super::decide::rewinds::Rewind;
 use super::metadata::lost_tails::LostTail;
-use super::metadata::record::BrokerState;
+use super::metadata::record::{BrokerState, Replicas};
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat, refusal};
 use super::quorum::raft::message::{Refusal, Request, Response};
 use super::quorum::raft::network::TransportError;
@@ -495,6 +495,18 @@ impl Cluster {
         let epoch = self.own_epoch();
         match self.ask_leader(BrokerRequest::ChangeIsr { id: self.node_id, epoch, changes }).await? {
             BrokerAnswer::IsrChanged(refusals) => Ok(refusals.into_iter().map(isr_result).collect()),
+            other => Err(refusal(other)),
+        }
+    }
+
+    /// Takes replicas out of the ISR and the eligible replicas of partitions that this broker leads. Returns the offset of
+    /// an image that has the change.
+    ///
+    /// # Errors
+    /// As [`Self::change_isr`].
+    pub async fn disqualify(&self, lagging: Vec<(TopicIdPartition, Replicas)>) -> Result<i64, ClusterError> {
+        match self.ask_leader(BrokerRequest::Disqualify { id: self.node_id, epoch: self.own_epoch(), lagging }).await? {
+            BrokerAnswer::Disqualified(offset) => Ok(offset),
             other => Err(refusal(other)),
         }
     }

@@ -1,32 +1,120 @@
-//! A leader's part in an election that deposes it: it lets the in-sync replicas copy all that it has acknowledged, and
-//! tells the controller (`cluster/controller/drains.rs`).
+//! What a leader does before another one takes over: it lets the in-sync replicas copy all that it has acknowledged.
+//! An election waits for its report (`cluster/controller/drains.rs`). The replicas that still lag then are disqualified:
+//! they leave the ISR and the eligible replicas.
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::timeout;
-use tracing::debug;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, warn};
 
 use super::replicator::Replicator;
+use super::{Partition, ReplicaManager};
+use crate::cluster::Cluster;
+use crate::cluster::metadata::format::DRAINS_SINCE;
+use crate::cluster::metadata::record::{PartitionLeader, Replicas};
 use crate::types::TopicIdPartition;
 
 /// Producers may get errors meanwhile.
 const LEAVING_PATIENCE: Duration = Duration::from_secs(1);
 
+/// How long a stop waits for all followers.
+const STOP_PATIENCE: Duration = Duration::from_secs(2);
+
+/// How long it waits in all while a partition has no follower that could lead. Docker kills after ten seconds.
+const SUCCESSOR_PATIENCE: Duration = Duration::from_secs(5);
+const SUCCESSOR_CHECK: Duration = Duration::from_millis(50);
+
+/// The follower that hangs may have led the quorum, so the first attempt can go astray. Or the quorum has stopped already.
+const CONTROLLER_PATIENCE: Duration = Duration::from_secs(1);
+const CONTROLLER_ATTEMPTS: usize = 3;
+
 /// Partitions in one report.
 const MOST_REPORTED: usize = 10_000;
 
+/// Call it before a stop hands the partitions over. Their next leaders then have all that `acks=1` has acknowledged.
+pub async fn before_stop(replicas: &ReplicaManager, cluster: &Cluster) {
+    let began = Instant::now();
+    replicas.pending_changes.is_stopping.store(true, Ordering::SeqCst);
+    // Later writes are acknowledged only when no replica lags.
+    let with_end = |partition: &Arc<Partition>| (Arc::clone(partition), partition.acks_1_end());
+    let partitions: Vec<_> = replicas.partitions().iter().map(with_end).collect();
+
+    // After an error, another broker leads already.
+    let drains = partitions.iter().map(|(partition, _)| partition.drain(partition.leadership().leader_epoch));
+    let _ = timeout(STOP_PATIENCE, join_all(drains)).await;
+    let awaits_successor = || partitions.iter().any(|(partition, end)| partition.awaits_successor(*end));
+    while awaits_successor() && began.elapsed() < SUCCESSOR_PATIENCE {
+        sleep(SUCCESSOR_CHECK).await;
+    }
+
+    let mut lagging = Vec::new();
+    for (partition, end) in &partitions {
+        let replicas = partition.to_disqualify(*end);
+        if !replicas.is_empty() {
+            partition.stop_committing_alone(&replicas);
+            lagging.push((partition.id(), replicas));
+        }
+    }
+    let Some((first, _)) = lagging.first() else { return };
+
+    let outcome = match disqualify(cluster, &lagging).await {
+        true => "they will not lead. A partition without another replica in sync waits for this broker",
+        false => "no controller has noted it. Start this broker before them, or those writes can be lost",
+    };
+    warn!(
+        partitions = lagging.len(),
+        first_topic = cluster.image().topic_name(&first.topic_id).map_or("", |name| &**name),
+        first_partition = first.partition,
+        "other replicas lack this broker's newest acks=1 writes, and {outcome}"
+    );
+}
+
+/// Whether the controller has noted all.
+async fn disqualify(cluster: &Cluster, lagging: &[(TopicIdPartition, Replicas)]) -> bool {
+    #[cfg(any(test, feature = "testing"))]
+    if crate::sim::old_bugs::OldBug::LaggingSuccessor.is_back() {
+        return true;
+    }
+    // Older versions let the last member of the ISR lead again, even if it returns from a backup.
+    if cluster.image().format_version() < DRAINS_SINCE {
+        return false;
+    }
+
+    let mut chunks = lagging.chunks(MOST_REPORTED).peekable();
+    let mut failures = 0;
+    while let Some(chunk) = chunks.peek()
+        && failures < CONTROLLER_ATTEMPTS
+    {
+        match timeout(CONTROLLER_PATIENCE, cluster.disqualify(chunk.to_vec())).await {
+            Ok(Ok(offset)) => {
+                chunks.next();
+                // The note for a rollback to Kafka is made from this node's metadata.
+                let _ = timeout(CONTROLLER_PATIENCE, cluster.wait_published(offset)).await;
+            }
+            Ok(Err(_)) | Err(_) => failures += 1,
+        }
+    }
+    chunks.peek().is_none()
+}
+
 /// For a broker that is about to give these partitions up by itself, because its disk is full or has a damaged record.
-pub(super) async fn before_leaving(replicator: &Replicator, ids: &[TopicIdPartition]) {
+/// Returns those whose next leader may still lack acknowledged writes.
+pub(super) async fn before_leaving(replicator: &Replicator, ids: &[TopicIdPartition]) -> Vec<TopicIdPartition> {
     let replicas = &replicator.replicas;
     let drain = |id: &TopicIdPartition| {
         let partition = replicas.partition(id.topic_id, id.partition)?;
         let leadership = partition.check_leader(-1).ok()?;
         // No follower can read from a disk that hangs.
         let is_stalled = replicas.pending_changes.stalled.has(partition.log());
-        (!is_stalled).then_some(async move { partition.drain(leadership.leader_epoch).await })
+        (!is_stalled).then_some(async move {
+            let is_drained = timeout(LEAVING_PATIENCE, partition.drain(leadership.leader_epoch)).await == Ok(Ok(()));
+            (!is_drained && !partition.lagging(partition.acks_1_end()).is_empty()).then(|| partition.id())
+        })
     };
-    let _ = timeout(LEAVING_PATIENCE, join_all(ids.iter().filter_map(drain))).await;
+    join_all(ids.iter().filter_map(drain)).await.into_iter().flatten().collect()
 }
 
 pub(super) async fn keep(replicator: &Replicator) {
@@ -39,20 +127,34 @@ pub(super) async fn keep(replicator: &Replicator) {
         tokio::select! {
             biased;
             () = pending.some() => {
-                for (id, leader_epoch) in pending.take() {
-                    draining.push(async move {
-                        if let Some(partition) = replicator.replicas.partition(id.topic_id, id.partition) {
-                            partition.drain(leader_epoch).await.ok()?;
-                        }
-                        Some((id, leader_epoch))
-                    });
-                }
+                draining.extend(pending.take().into_iter().map(|leader| before_election(replicator, leader)));
             }
-            Some(ended) = batches.next() => {
-                if let Err(error) = replicator.cluster.report_drained(ended.into_iter().flatten().collect()).await {
-                    debug!(%error, "cannot tell the controller that partitions are ready for an election");
-                }
-            }
+            Some(ended) = batches.next() => report(&replicator.cluster, ended.into_iter().flatten().collect()).await,
         }
+    }
+}
+
+/// Also returns the eligible replicas that lag. The successor could not tell that they lack acknowledged writes.
+async fn before_election(replicator: &Replicator, leader: PartitionLeader) -> Option<(PartitionLeader, Replicas)> {
+    let (id, leader_epoch) = leader;
+    let Some(partition) = replicator.replicas.partition(id.topic_id, id.partition) else {
+        return Some((leader, Replicas::new()));
+    };
+
+    let acks_1_end = partition.acks_1_end();
+    partition.drain(leader_epoch).await.ok()?;
+    Some((leader, partition.to_disqualify(acks_1_end)))
+}
+
+/// If this fails, the controller announces its elections again.
+async fn report(cluster: &Cluster, drained: Vec<(PartitionLeader, Replicas)>) {
+    let lagging = drained.iter().filter(|(_, replicas)| !replicas.is_empty());
+    let lagging: Vec<_> = lagging.map(|((id, _), replicas)| (*id, replicas.clone())).collect();
+    if !lagging.is_empty() && !disqualify(cluster, &lagging).await {
+        return debug!("cannot tell the controller which replicas lag");
+    }
+
+    if let Err(error) = cluster.report_drained(drained.into_iter().map(|(leader, _)| leader).collect()).await {
+        debug!(%error, "cannot tell the controller that partitions are ready for an election");
     }
 }

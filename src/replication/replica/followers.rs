@@ -118,6 +118,7 @@ pub struct Followers {
     leaving_from: Option<i64>,
     /// Whether that is because of an election or a stop. Unlike a reassignment, nothing calls these off.
     is_draining: bool,
+    is_frozen: bool,
     /// `replica.lag.time.max.ms`
     lag_time_max: Duration,
     /// Where the current leader epoch began. A follower must have come so far before it can be in sync.
@@ -144,6 +145,7 @@ impl Followers {
             min_in_sync: 1,
             leaving_from: state.removing().contains(&own_id).then_some(epoch_start_offset),
             is_draining: false,
+            is_frozen: false,
             lag_time_max,
             epoch_start_offset,
             end_offset: epoch_start_offset,
@@ -152,6 +154,22 @@ impl Followers {
         };
         this.note_counted_on(state);
         this
+    }
+
+    /// The replicas that could be elected, but lack records below this offset.
+    pub fn lagging(&self, offset: i64) -> Replicas {
+        let lagging = self.followers.iter().filter(|follower| follower.end_offset < offset);
+        lagging.map(|follower| follower.id).filter(|id| self.is_counted_on(*id)).collect()
+    }
+
+    /// Whether a follower is in sync that is not among these.
+    pub fn has_successor_besides(&self, ids: &[BrokerId]) -> bool {
+        self.followers.iter().any(|follower| self.isr.contains(&follower.id) && !ids.contains(&follower.id))
+    }
+
+    /// The high watermark does not move any more in this leader epoch.
+    pub fn freeze(&mut self) {
+        self.is_frozen = true;
     }
 
     fn note_counted_on(&mut self, state: &PartitionState) {
@@ -383,7 +401,7 @@ impl Followers {
 
     /// Up to where every replica has the records that must have them. `None` if it cannot move now.
     pub fn high_watermark(&self, end_offset: i64) -> Option<i64> {
-        (!self.are_too_few()).then(|| self.copied_end(end_offset))
+        (!self.are_too_few() && !self.is_frozen).then(|| self.copied_end(end_offset))
     }
 
     /// Up to where the in-sync followers have the records, and those that are about to join them.

@@ -3,7 +3,7 @@
 //!
 //! A full leader stays if `min.insync.replicas` needs it.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
@@ -34,7 +34,16 @@ pub(super) async fn keep(replicator: &Replicator) {
         if ids.is_empty() {
             continue;
         }
-        draining::before_leaving(replicator, &ids).await;
+
+        // Followers can still read from a full disk. One that hangs leaves the ISR in time.
+        let undrained: HashSet<_> = draining::before_leaving(replicator, &ids).await.into_iter().collect();
+        ids.retain(|id| !undrained.contains(id));
+        undrained.into_iter().for_each(|id| pending.add(id));
+        if ids.is_empty() {
+            sleep(PAUSE).await;
+            continue;
+        }
+
         match replicator.cluster.leave_isr(ids.clone()).await {
             Ok(partitions) => {
                 let now = Instant::now();
@@ -74,6 +83,7 @@ pub(super) async fn confess(replicator: &Replicator) {
         // An only replica gets its records from the bucket, and nobody else could lead.
         let image = replicator.cluster.image();
         damaged.retain(|id| image.partition(id).is_none_or(|state| state.replicas.len() > 1));
+        // It cannot wait for those that stay undrained: no follower gets past a damaged record.
         draining::before_leaving(replicator, &damaged).await;
         match replicator.cluster.report_losses(Losses { damaged: damaged.clone(), ..Losses::default() }).await {
             Ok(0) => {}

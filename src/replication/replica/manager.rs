@@ -13,7 +13,6 @@ mod tests;
 mod unfinished_copy;
 
 use arc_swap::ArcSwap;
-use futures_util::future::join_all;
 use metrics::Gauge;
 use parking_lot::{Mutex, RwLock};
 use std::collections::HashMap;
@@ -377,14 +376,6 @@ impl ReplicaManager {
         registered.is_some_and(|broker| {
             broker.incarnation_id == self.options.incarnation_id && !image.was_restored_after(broker.epoch)
         })
-    }
-
-    /// Call it before a stop hands the partitions over. Their next leaders then have all that `acks=1` has acknowledged.
-    /// It takes as long as the slowest follower.
-    pub async fn prepare_stop(&self) {
-        self.pending_changes.is_stopping.store(true, Ordering::SeqCst);
-        // After an error, another broker leads already.
-        join_all(self.partitions().iter().map(|partition| partition.drain(partition.leadership().leader_epoch))).await;
     }
 
     fn without_old_leader(&self, image: &MetadataImage, state: &PartitionState) -> PartitionState {

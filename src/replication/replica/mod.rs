@@ -12,7 +12,7 @@ pub mod confirmed_time;
 pub mod copy_gate;
 mod cut_off;
 pub mod deleted_batches;
-mod draining;
+pub mod draining;
 mod fetcher;
 pub mod followers;
 mod gathered;

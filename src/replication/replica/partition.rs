@@ -12,6 +12,7 @@ mod damage;
 mod eviction;
 mod forks;
 mod handover;
+mod lagging;
 mod lease;
 mod listeners;
 mod lost_tail;
@@ -291,6 +292,8 @@ pub struct Partition {
     is_leaving: AtomicBool,
     /// The last leader epoch whose end the controller has announced.
     drains_in: AtomicI32,
+    /// The end of the last `acks=1` write since this broker leads.
+    acks_1_end: AtomicI64,
     /// Whether the quorum may make this replica leader, because it should have all records.
     is_counted_on: AtomicBool,
     /// Committed records of the leader epochs below this one may be lost.
@@ -399,6 +402,7 @@ impl Partition {
             replaces_all: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
             drains_in: AtomicI32::new(-1),
+            acks_1_end: AtomicI64::new(0),
             is_counted_on: AtomicBool::new(true),
             rewound_in: AtomicI32::new(0),
             last_lost_tail: AtomicI32::new(0),
@@ -522,6 +526,9 @@ impl Partition {
             if state.isr.iter().any(|id| absent.contains(id)) {
                 self.pending_changes.change.add(self.id());
             }
+        }
+        if !(led && leads) {
+            self.acks_1_end.store(0, Ordering::SeqCst);
         }
         self.note_tail_source(led, next.leader);
         let epoch_start_offset = if leads { self.log.next_offset() } else { 0 };

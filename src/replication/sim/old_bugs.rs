@@ -68,6 +68,8 @@ pub enum OldBug {
     OrphansDeleted,
     /// A reassignment removed replicas, although nobody had read the copies that stayed.
     RemovedUnverified,
+    /// A leader that stopped left its partition to a replica that lacked its newest `acks=1` writes.
+    LaggingSuccessor,
 }
 
 thread_local!(static PRESENT: Cell<Option<OldBug>> = const { Cell::new(None) });

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::configs::{ConfigChange, ConfigOp, incremental_alter};
 use super::features::{FeatureUpdate, Knowledge, UpgradeType, before_elr, update};
-use super::isr::{IsrChange, change};
+use super::isr::{IsrChange, change, disqualify};
 use super::isr_tests::{FIRST, partition, world};
 use super::{Decision, brokers};
 use crate::cluster::decide::brokers::{Newcomer, admit};
@@ -60,6 +60,24 @@ fn state(image: &MetadataImage) -> (BrokerId, Vec<BrokerId>, Vec<BrokerId>, Vec<
     let PartitionState { leader, isr, rare, .. } = image.partition(&FIRST).unwrap().clone();
     let rare = rare.map(|rare| *rare).unwrap_or_default();
     (leader, isr.to_vec(), rare.eligible_leader_replicas.to_vec(), rare.last_known_elr.to_vec())
+}
+
+#[test]
+fn a_partition_waits_for_a_stopped_leader_that_has_disqualified_the_others() {
+    let mut image = cluster();
+    fence(&mut image, 3);
+    fence(&mut image, 2);
+    let lagging = [(FIRST, [2].into_iter().collect())];
+    assert!(disqualify(&image, 4, 40, &lagging).records.is_empty(), "only the leader knows who lags");
+
+    let decision = disqualify(&image, 1, 10, &lagging);
+    take(&mut image, decision).unwrap();
+    fence(&mut image, 1);
+    comes_back(&mut image, 2, false);
+    assert_eq!(state(&image), (-1, vec![], vec![1], vec![1]));
+
+    comes_back(&mut image, 1, false);
+    assert_eq!(state(&image), (1, vec![1], vec![], vec![]));
 }
 
 #[test]

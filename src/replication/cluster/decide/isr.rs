@@ -9,7 +9,7 @@ use super::brokers::check_epoch;
 use super::{ApiError, Decision};
 use crate::cluster::metadata::change::{Conditions, Election, PartitionChange};
 use crate::cluster::metadata::image::{MetadataImage, Topic};
-use crate::cluster::metadata::record::{PartitionState, Record};
+use crate::cluster::metadata::record::{PartitionState, RarePartitionState, Record, Replicas};
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 /// A leader wants to change the in-sync replicas of a partition.
@@ -104,6 +104,36 @@ pub fn leave(
     let records: Vec<Record> = unique.into_iter().filter_map(leave_one).collect();
     let changed = records.len();
     Decision { records, reply: Ok(changed) }
+}
+
+/// The leader `id` is about to hand over, and these replicas lack its `acks=1` writes. They are neither in sync nor eligible
+/// any more. If no other replica is left, the partition waits until this broker is back.
+///
+/// # Errors
+/// The reply is an error when the broker with this epoch is not registered.
+pub fn disqualify(
+    image: &MetadataImage,
+    id: BrokerId,
+    broker_epoch: i64,
+    lagging: &[(TopicIdPartition, Replicas)],
+) -> Decision<Result<(), ApiError>> {
+    if let Err(error) = check_epoch(image, id, broker_epoch) {
+        return Decision::unchanged(Err(error));
+    }
+
+    let change = |(place, replicas): &(TopicIdPartition, Replicas)| {
+        let mut state = image.partition(place).filter(|state| state.leader == id)?.clone();
+        let stays = |replica: &mut BrokerId| *replica == id || !replicas.contains(replica);
+        state.isr.retain(stays);
+        if let Some(rare) = &mut state.rare {
+            rare.eligible_leader_replicas.retain(stays);
+        }
+        state.rare = state.rare.filter(|rare| **rare != RarePartitionState::default());
+        // Even if the lists are as before: a request that adds one of them to the ISR may be on its way.
+        state.partition_epoch += 1;
+        Some(Record::PartitionChanged { topic_id: place.topic_id, partition: place.partition, state })
+    };
+    Decision { records: lagging.iter().filter_map(change).collect(), reply: Ok(()) }
 }
 
 /// The checks and codes of Kafka's `validateAlterPartitionData`, in its order. The messages are ours: Kafka sends none.

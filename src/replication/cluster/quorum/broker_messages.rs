@@ -15,7 +15,7 @@ use crate::cluster::metadata::format::{
     DISK_POLICY_SINCE, DRAINS_SINCE, FIRST_VERSION, REWINDS_SINCE, VERIFIED_DROPS_SINCE,
 };
 use crate::cluster::metadata::lost_tails::LostTail;
-use crate::cluster::metadata::record::{BrokerState, PartitionLeader};
+use crate::cluster::metadata::record::{BrokerState, PartitionLeader, Replicas};
 use crate::cluster::metadata::schema_ids::UsedId;
 use crate::cluster::{ApiError, ClusterError};
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
@@ -124,6 +124,12 @@ pub enum BrokerRequest {
         topic: String,
         replicas: u16,
     },
+    /// The broker leads these partitions, and these replicas lack writes that it has acknowledged.
+    Disqualify {
+        id: BrokerId,
+        epoch: i64,
+        lagging: Vec<(TopicIdPartition, Replicas)>,
+    },
 }
 
 impl BrokerRequest {
@@ -141,7 +147,7 @@ impl BrokerRequest {
             Self::UseSchemaIds(_) | Self::EndsWithTails { .. } | Self::RaiseMinInSync(_) => 7,
             Self::NoteRetention { .. } => crate::cluster::static_retention::NOTES_SINCE,
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
-            Self::Drained(_) => DRAINS_SINCE,
+            Self::Drained(_) | Self::Disqualify { .. } => DRAINS_SINCE,
             Self::Usage { .. } | Self::WantReplicas { .. } => BALANCE_SINCE,
             Self::Shrink { .. } => VERIFIED_DROPS_SINCE,
             Self::RegisterRewound { .. }
@@ -211,6 +217,8 @@ pub enum BrokerAnswer {
     MinInSyncRaised,
     DrainsNoted,
     ReplicasWanted,
+    /// The offset of an image that has the change.
+    Disqualified(i64),
 }
 
 impl From<ApiError> for BrokerAnswer {

@@ -152,6 +152,11 @@ impl Voter {
                 let decided = self.drains.propose(Undrained::Fail, decide).await;
                 decided.map(|done| done.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::Shrunk))
             }
+            BrokerRequest::Disqualify { id, epoch, lagging } => {
+                let decided = self.propose(move |image| isr::disqualify(image, id, epoch, &lagging)).await;
+                decided
+                    .map(|(done, offset)| done.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::Disqualified(offset)))
+            }
             BrokerRequest::LeaveIsr { id, epoch, partitions } => {
                 let decided = self.propose(move |image| isr::leave(image, id, epoch, &partitions)).await;
                 decided.map(|(left, _)| left.map_or_else(BrokerAnswer::from, BrokerAnswer::IsrLeft))

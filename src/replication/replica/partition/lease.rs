@@ -45,12 +45,20 @@ impl Partition {
             return Err(self.not_leader());
         }
 
+        // Before the flags are read: either a handover sees this write, or this write sees the handover.
+        self.acks_1_end.fetch_max(end_offset, Ordering::SeqCst);
+
         // A reassignment, an election or a stop can depose this leader at any moment. Its successor may lack these records.
-        let hands_over = self.is_leaving.load(Ordering::Acquire)
-            || self.drains_in.load(Ordering::SeqCst) == leadership.leader_epoch
-            || self.pending_changes.is_stopping.load(Ordering::SeqCst);
+        let is_stopping = self.pending_changes.is_stopping.load(Ordering::SeqCst);
+        let hands_over = is_stopping
+            || self.is_leaving.load(Ordering::Acquire)
+            || self.drains_in.load(Ordering::SeqCst) == leadership.leader_epoch;
         drop(leadership);
-        Ok(self.may_have_successor() || (hands_over && self.is_copied(end_offset) != Some(true)))
+
+        // After a stop, a replica outside the ISR can be the successor too (KIP-966).
+        let lacks_copy =
+            || self.is_copied(end_offset) != Some(true) || (is_stopping && !self.lagging(end_offset).is_empty());
+        Ok(self.may_have_successor() || (hands_over && lacks_copy()))
     }
 
     /// Whether each replica that could take over has the log up to here. `None` unless this broker leads other replicas.
@@ -265,6 +273,26 @@ mod tests {
 
         leader.followers_fetch(after + 1);
         assert!(leader.is_acknowledged(after));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_stops_acknowledges_nothing_that_an_eligible_replica_lacks() {
+        let leader = Leader::new(2);
+        let mut config = (*leader.1.config()).clone();
+        config.min_insync_replicas = 2;
+        leader.1.set_config(Arc::new(config));
+        let mut alone = led_by(ME, 0, 3, 1);
+        alone.rare.get_or_insert_default().eligible_leader_replicas.push(2);
+        leader.1.set_leadership(&alone);
+        assert!(leader.1.lagging(leader.1.acks_1_end()).is_empty());
+
+        let offset = leader.write().unwrap();
+        assert!(leader.is_acknowledged(offset));
+        assert_eq!(leader.1.lagging(leader.1.acks_1_end())[..], [2]);
+
+        leader.1.pending_changes.is_stopping.store(true, Ordering::SeqCst);
+        let offset = leader.write().unwrap();
+        assert!(!leader.is_acknowledged(offset));
     }
 
     #[tokio::test(start_paused = true)]
