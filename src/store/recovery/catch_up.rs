@@ -53,8 +53,12 @@ impl Recovery<'_> {
     fn pass_over(&mut self, file_ids: &BTreeSet<u64>, from: Cursor, end_sequence: u64) -> Result<Cursor, StoreError> {
         let mut cursor = from;
         let mut walked = file_ids.get(&cursor.file_id).map(|file_id| self.open(*file_id)).transpose()?;
+        // A synced run that is damaged fails only its readers.
+        let can_scout = from.file_id == 0 || walked.is_some();
+        let synced_through = if can_scout { self.scout(file_ids, from)? } else { 0 };
+
         while cursor.sequence < end_sequence {
-            let group = walked.as_mut().map(|walked| walked.group(&cursor, 0)).transpose()?.flatten();
+            let group = walked.as_mut().map(|walked| walked.group(&cursor, synced_through)).transpose()?.flatten();
             if let Some(group) = group {
                 cursor = cursor_after(&cursor, &group);
                 continue;
