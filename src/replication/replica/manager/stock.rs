@@ -94,7 +94,7 @@ impl ReplicaManager {
             error!(
                 partitions,
                 only_here,
-                "a log directory is not there that this broker had before, or it is empty. Other brokers have the records of replicated partitions, and this one copies them. Partitions that were only there stay offline: mount the directory and restart this broker, or, if the records are lost for good, begin them anew with `ottla leader-election --election-type unclean --all-topic-partitions`"
+                "a log directory is not there that this broker had before, or it is empty. This broker copies the partitions that have another replica in sync. The others stay offline: mount the directory and restart this broker, or, if the records are lost for good, begin them anew with `ottla leader-election --election-type unclean --all-topic-partitions`"
             );
         }
         if !losses.back.is_empty() {
