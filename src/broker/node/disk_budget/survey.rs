@@ -63,6 +63,7 @@ pub struct Survey {
     /// What the other brokers have answered.
     others: Option<(Instant, Reads)>,
     asked_at: Option<Instant>,
+    rests_until: Option<Instant>,
     /// When the last survey without missing groups ended, or when the node started.
     complete_at: Instant,
 }
@@ -75,7 +76,14 @@ impl Survey {
     }
 
     pub fn without_groups() -> Self {
-        Self { coordinators: None, reads: Reads::default(), others: None, asked_at: None, complete_at: Instant::now() }
+        Self {
+            coordinators: None,
+            reads: Reads::default(),
+            others: None,
+            asked_at: None,
+            rests_until: None,
+            complete_at: Instant::now(),
+        }
     }
 
     /// Asks all coordinators, if the last answers are old. Returns whether the reads are known well enough to delete records.
@@ -83,16 +91,22 @@ impl Survey {
         if self.asked_at.is_some_and(|at| at.elapsed() < OWN_COUNTS_FOR) {
             return true;
         }
+        if self.rests_until.is_some_and(|until| Instant::now() < until) {
+            return self.asked_at.is_some();
+        }
         // The disk had room for a while. Groups may have been reset since, so missing ones get their time again.
         if self.asked_at.take_if(|at| at.elapsed() > 2 * PATIENCE).is_some() {
             self.complete_at = Instant::now();
         }
 
+        let began = Instant::now();
         let (own, is_own_complete) = self.ask_own().await;
         let is_complete = self.ask_others().await && is_own_complete;
         if is_complete {
             self.complete_at = Instant::now();
         } else if self.complete_at.elapsed() < PATIENCE {
+            // A round that has waited for a silent broker is too old to delete anything, so the next ones must not wait.
+            self.rests_until = Some(Instant::now() + began.elapsed());
             // Older answers are safe, because groups only read on.
             return self.asked_at.is_some();
         } else {
