@@ -76,6 +76,7 @@ impl Partition {
                 error!(topic = %self.topic, partition = self.id().partition, follower = fetch.replica, "a follower has records that this leader has lost: this machine went back in time, for example to a snapshot. The follower takes over");
             }
 
+            self.lost_tail.note_longer_follower();
             followers.fetched_longer(&FollowerFetch { fetch_offset: LEADER_WENT_BACK, ..*fetch }, is_absent);
         });
         self.give_way_if_gone_back();

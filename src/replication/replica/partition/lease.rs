@@ -102,7 +102,7 @@ impl Partition {
     }
 
     fn may_have_successor(&self) -> bool {
-        self.lease.is_in_doubt() || self.pending_changes.stalled.has(&self.log)
+        self.lease.is_in_doubt() || self.pending_changes.stalled.has(&self.log) || self.is_giving_way()
     }
 
     /// Call it before you tell a client that it is ahead of this log. It would reset its position, or give up.

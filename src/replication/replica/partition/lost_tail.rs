@@ -18,6 +18,8 @@ pub(super) struct LostTail {
     end_offset: AtomicI64,
     /// Whether it has taken writes since that do not wait for the high watermark, perhaps for hours.
     has_acknowledged: AtomicBool,
+    /// Whether a follower has ever shown a longer log. Until then, writes need not look at the followers.
+    was_surpassed: AtomicBool,
 }
 
 impl LostTail {
@@ -31,6 +33,11 @@ impl LostTail {
         }
     }
 
+    /// Call it while the followers are locked.
+    pub(super) fn note_longer_follower(&self) {
+        self.was_surpassed.store(true, Ordering::SeqCst);
+    }
+
     fn may_begin_at(&self, offset: i64) -> bool {
         self.is_possible.load(Ordering::Acquire) && self.end_offset.load(Ordering::Acquire) == offset
     }
@@ -41,6 +48,12 @@ impl Partition {
     pub fn doubt_log_end(&self) {
         self.lost_tail.end_offset.store(self.log.end_offset(), Ordering::Release);
         self.lost_tail.is_possible.store(true, Ordering::Release);
+    }
+
+    /// Whether a follower with a longer log is about to take over. It will not have the writes since this broker's start.
+    pub(super) fn is_giving_way(&self) -> bool {
+        self.lost_tail.was_surpassed.load(Ordering::SeqCst)
+            && self.progress.followers.lock().as_ref().is_some_and(|followers| followers.successor().is_some())
     }
 
     /// Whether a follower keeps its records, although this log ends `epoch` at `end_offset`. If so, this takes the next
@@ -58,7 +71,8 @@ impl Partition {
         let is_absent = self.absent.read().contains(&fetch.replica);
         let mut gives_way = false;
         self.progress.with_followers(|followers| {
-            // Once the handover has begun, it treats such writes as any failover does.
+            self.lost_tail.note_longer_follower();
+            // Once the handover has begun, such writes are not acknowledged.
             let keeps_writes =
                 self.lost_tail.has_acknowledged.load(Ordering::Acquire) && followers.successor().is_none();
             gives_way = followers.contains(fetch.replica) && self.high_watermark() <= end_offset && !keeps_writes;
@@ -79,9 +93,12 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::super::Location;
     use super::super::tests::{ME, append, append_with, fixture, led_by, open};
     use super::*;
+    use crate::log::Appended;
     use crate::types::BrokerId;
 
     /// It has one record of epoch 0, and leads alone after a restart.
@@ -119,6 +136,16 @@ mod tests {
         append_with(&partition, Acks::Leader).unwrap().done().await.unwrap();
         assert!(partition.high_watermark() <= 1);
         assert_eq!(partition.locate(&fetch(2, 5)), Ok(Location::Diverges { epoch: 0, end_offset: 1 }));
+    }
+
+    #[tokio::test]
+    async fn a_leader_that_gives_way_acknowledges_nothing() {
+        let partition = restarted().await;
+        assert!(partition.locate(&fetch(2, 5)).is_err());
+
+        append_with(&partition, Acks::Leader).unwrap().done().await.unwrap();
+        let appended = Appended { base_offset: 1, last_offset: 1, leader_epoch: 2, duplicate_timestamp_ms: None };
+        assert!(partition.until_confirmed(&appended).now_or_never().is_none());
     }
 
     #[tokio::test]
