@@ -193,6 +193,61 @@ def test_a_leader_that_stops_alone_keeps_its_partition_from_an_eligible_replica(
         writer.check(controller)
 
 
+def test_a_leader_that_stops_after_the_controller_keeps_its_partition_too() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, leader, follower = cluster.nodes.values()
+        create(controller, "records", "2:3", "--config", "min.insync.replicas=2")
+        assert follower.stop() == 0
+        writer = Writer(controller)
+        writer.write(10)
+
+        assert controller.stop() == 0
+        assert leader.stop() == 0
+        cluster.restart(controller)
+        cluster.restart(follower)
+        eventually("the leader is missed", lambda: "\tLeader: 2\t" not in describe(controller))
+        assert "\tLeader: none\t" in describe(controller), describe(controller)
+
+        cluster.restart(leader)
+        until_in_sync(cluster, 2, "records")
+        writer.check(controller)
+
+
+def test_the_last_of_three_nodes_to_stop_keeps_its_partition_too() -> None:
+    with Cluster() as cluster:
+        last, second, first = cluster.nodes.values()
+        create(last, "records", "1:3", "--config", "min.insync.replicas=2")
+        writer = Writer(last)
+        assert first.stop() == 0
+        writer.write(10)
+        assert second.stop() == 0
+        assert last.stop() == 0
+
+        first.start()
+        cluster.restart(second)
+        eventually("the leader is missed", lambda: "\tLeader: 1\t" not in describe(second))
+        assert "\tElr: 1\t" in describe(second) and "\tLeader: none\t" in describe(second), describe(second)
+
+        cluster.restart(last)
+        until_in_sync(cluster, 2, "records")
+        writer.check(last)
+
+
+def test_followers_join_a_leader_under_load_that_has_outlived_the_quorum() -> None:
+    with Cluster() as cluster:
+        leader, *followers = cluster.nodes.values()
+        create(leader, "records", "1:2:3", "--config", "min.insync.replicas=2")
+        writer = Writer(leader)
+        with writer.writing():
+            for node in followers:
+                assert node.stop() == 0
+            for node in followers:
+                node.start()
+            cluster.until_ready()
+            until_in_sync(cluster, 3, "records")
+        writer.check(leader)
+
+
 def test_an_eligible_replica_takes_over_from_a_stopped_leader_that_has_nothing_more() -> None:
     with Cluster(voters=1, outside=2) as cluster:
         controller, leader, follower = cluster.nodes.values()

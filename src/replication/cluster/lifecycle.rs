@@ -420,24 +420,31 @@ impl Cluster {
     /// Gives up what this broker leads, so that others lead it before this process ends. Alone, there is nobody to give it to.
     pub async fn leave(&self) {
         self.leaves.store(true, Ordering::Relaxed);
+        if self.leave_partitions().await {
+            self.announce_stop_of_voter().await;
+        }
+    }
+
+    /// Returns false if the quorum does not answer.
+    async fn leave_partitions(&self) -> bool {
         let image = self.image();
-        let Some(own) = image.broker(self.node_id).filter(|_| image.brokers().count() > 1) else { return };
+        let Some(own) = image.broker(self.node_id).filter(|_| image.brokers().count() > 1) else { return true };
         let deadline = Instant::now() + LONGEST_FAREWELL;
         loop {
             match timeout(FAREWELL, self.beat(own.epoch, true)).await {
-                Ok(Ok(true)) => return,
+                Ok(Ok(true)) => return true,
                 Ok(Ok(false)) if Instant::now() < deadline => sleep(PAUSE).await,
                 Ok(Ok(false)) => {
                     tracing::warn!("this broker leaves before all others know who leads its partitions now");
-                    return;
+                    return true;
                 }
                 Ok(Err(error)) => {
                     tracing::warn!(%error, "this broker leaves without the quorum's knowing");
-                    return;
+                    return false;
                 }
                 Err(_) => {
                     tracing::warn!("this broker leaves without the quorum's knowing: no answer in time");
-                    return;
+                    return false;
                 }
             }
         }

@@ -1,13 +1,13 @@
 //! What a leader does before another one takes over: it lets the in-sync replicas copy all that it has acknowledged.
 //! An election waits for its report (`cluster/controller/drains.rs`). The replicas that still lag then are disqualified:
-//! they leave the ISR and the eligible replicas.
+//! they leave the ISR and the eligible replicas. That needs the quorum, so it also happens before a stop ends the quorum.
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, warn};
 
 use super::replicator::Replicator;
@@ -30,6 +30,9 @@ const SUCCESSOR_CHECK: Duration = Duration::from_millis(50);
 /// The follower that hangs may have led the quorum, so the first attempt can go astray. Or the quorum has stopped already.
 const CONTROLLER_PATIENCE: Duration = Duration::from_secs(1);
 const CONTROLLER_ATTEMPTS: usize = 3;
+
+/// After its announcement. From then on the lease is in doubt, and `acks=1` waits anyway. Or the quorum is back.
+const QUORUM_ENDS_WITHIN: Duration = Duration::from_secs(15);
 
 /// Partitions in one report.
 const MOST_REPORTED: usize = 10_000;
@@ -134,6 +137,41 @@ pub(super) async fn keep(replicator: &Replicator) {
     }
 }
 
+/// Disqualifies the eligible replicas that lack `acks=1` writes, if a write waits for that or the quorum ends.
+pub(super) async fn keep_eligible_complete(Replicator { replicas, cluster, .. }: &Replicator) {
+    let pending = &replicas.pending_changes;
+    let mut quorum_is_gone_at = None;
+
+    loop {
+        tokio::select! {
+            // After a failure, the write asks again.
+            () = pending.disqualify.some() => {
+                let ids = pending.disqualify.take().into_iter();
+                let partitions: Vec<_> = ids.filter_map(|id| replicas.partition(id.topic_id, id.partition)).collect();
+                disqualify_eligible(cluster, &partitions).await;
+            }
+            () = pending.quorum_ends.notified() => {
+                pending.is_quorum_ending.store(true, Ordering::SeqCst);
+                quorum_is_gone_at = Some(Instant::now() + QUORUM_ENDS_WITHIN);
+                if disqualify_eligible(cluster, &replicas.partitions()).await {
+                    // An empty request tells the controller that this broker is done.
+                    let _ = timeout(CONTROLLER_PATIENCE, cluster.disqualify(Vec::new())).await;
+                }
+            }
+            () = sleep_until(quorum_is_gone_at.unwrap_or_else(Instant::now)), if quorum_is_gone_at.is_some() => {
+                pending.is_quorum_ending.store(false, Ordering::SeqCst);
+                quorum_is_gone_at = None;
+            }
+        }
+    }
+}
+
+async fn disqualify_eligible(cluster: &Cluster, partitions: &[Arc<Partition>]) -> bool {
+    let lagging = partitions.iter().map(|one| (one.id(), one.lagging_eligible(one.acks_1_end())));
+    let lagging: Vec<_> = lagging.filter(|(_, replicas)| !replicas.is_empty()).collect();
+    disqualify(cluster, &lagging).await
+}
+
 /// Also returns the eligible replicas that lag. The successor could not tell that they lack acknowledged writes.
 async fn before_election(replicator: &Replicator, leader: PartitionLeader) -> Option<(PartitionLeader, Replicas)> {
     let (id, leader_epoch) = leader;
@@ -141,9 +179,9 @@ async fn before_election(replicator: &Replicator, leader: PartitionLeader) -> Op
         return Some((leader, Replicas::new()));
     };
 
-    let acks_1_end = partition.acks_1_end();
     partition.drain(leader_epoch).await.ok()?;
-    Some((leader, partition.to_disqualify(acks_1_end)))
+    partition.mind_eligible();
+    Some((leader, partition.lagging_eligible(partition.acks_1_end())))
 }
 
 /// If this fails, the controller announces its elections again.

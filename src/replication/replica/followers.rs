@@ -295,6 +295,11 @@ impl Followers {
         is_asked || self.followers.iter().any(|follower| follower.id == id && follower.is_counted_on)
     }
 
+    /// Whether the metadata allow its election, although it is not in the ISR (KIP-966).
+    pub fn is_eligible(&self, id: BrokerId) -> bool {
+        !self.is_in_sync(id) && self.followers.iter().any(|follower| follower.id == id && follower.is_counted_on)
+    }
+
     pub fn contains(&self, id: BrokerId) -> bool {
         self.followers.iter().any(|follower| follower.id == id)
     }

@@ -304,6 +304,9 @@ impl ReplicaManager {
                 self.pending_changes.drain.add((*id, *leader_epoch));
             }
         }
+        if delta.quorum_ends {
+            self.pending_changes.quorum_ends.notify_one();
+        }
         let mut under_way = self.delete(changes.gone);
         under_way.extend(self.create(self.missing.hold(changes.new), image.offset()));
         async move {

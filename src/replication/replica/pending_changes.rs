@@ -1,6 +1,7 @@
 //! Partitions whose in-sync replicas should change.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use tokio::sync::Notify;
 
 use super::gathered::Gathered;
 use super::scrub::Scrubs;
@@ -28,6 +29,12 @@ pub struct PendingChanges {
     pub scrubs: Scrubs,
     /// The controller is about to depose this broker as their leader ([`super::draining`]).
     pub drain: Gathered<PartitionLeader>,
+    /// This broker leads them, and a write waits until lagging replicas are not eligible any more.
+    pub disqualify: Gathered<TopicIdPartition>,
+    /// The quorum is about to lose its majority, so that needs doing now.
+    pub quorum_ends: Notify,
+    /// Set for a short time from then on.
+    pub is_quorum_ending: AtomicBool,
     /// Grows when damaged records are found here, or mended. Then the leaders must hear how much this broker has.
     pub gaps: AtomicU64,
     /// Whether this broker is about to hand all its partitions over, because it stops.

@@ -10,6 +10,7 @@ const STEPS: usize = 20;
 /// Longer than a stop waits, and shorter than a session.
 const LONGEST_HANG_MS: u64 = 6500;
 
+const SETTLES_WITHIN: Duration = Duration::from_secs(3);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Writes to partition 0 wherever a process takes it.
@@ -76,6 +77,23 @@ impl World {
         });
     }
 
+    /// With their voters, so the last one has no quorum.
+    async fn restart_all(&mut self) {
+        for id in BROKERS {
+            self.start_broker(id).await;
+        }
+        sleep(Duration::from_millis(LONGEST_HANG_MS) + SETTLES_WITHIN).await;
+
+        for id in self.in_any_order() {
+            self.stop(id).await;
+            sleep(Duration::from_millis(self.random.below(1000))).await;
+        }
+        for id in self.in_any_order() {
+            self.start(id).await;
+            sleep(Duration::from_millis(self.random.below(4000))).await;
+        }
+    }
+
     async fn elect_preferred(&self) {
         self.note("a person elects the preferred leaders".to_owned());
         let decide = |image: &MetadataImage| elect(image, Election::Preferred, None, &LogEnds::default());
@@ -108,11 +126,10 @@ async fn run(seed: u64) {
         }
     }
 
+    world.restart_all().await;
+
     writer.abort();
     assert!(writer.await.is_err_and(|error| error.is_cancelled()), "the writer has found an error");
-    for id in world.in_any_order() {
-        world.start_broker(id).await;
-    }
     world.heal().await;
     world.check_acknowledged();
     assert!(!world.seen.lock().acknowledged.is_empty());

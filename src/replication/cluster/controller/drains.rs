@@ -1,18 +1,28 @@
 //! An election that deposes a healthy leader must not lose what `acks=1` has acknowledged. So the controller announces
 //! it first, and the leader drains: from then on its `acks=1` writes wait for the in-sync replicas, and it reports when
 //! these have the earlier writes too (`replica/draining.rs`).
+//!
+//! The planned end of the quorum is announced too. A leader that stops after it could not tell anybody that the eligible
+//! replicas lack its writes, and one of these would lead after the restart.
 
-use std::collections::HashMap;
+use parking_lot::Mutex;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
+use uuid::Uuid;
 
 use super::propose::Proposals;
 use crate::cluster::metadata::format::DRAINS_SINCE;
 use crate::cluster::metadata::record::{PartitionLeader, Record};
 use crate::cluster::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
 use crate::cluster::{Cluster, ClusterError, Decision, MetadataImage, Part};
-use crate::types::TopicIdPartition;
+use crate::types::topic_name::is_internal;
+use crate::types::{BrokerId, TopicIdPartition};
+
+/// How long a voter's stop waits for the leaders. Healthy ones need a few milliseconds.
+const QUORUM_END_PATIENCE: Duration = Duration::from_secs(1);
 
 /// What becomes of a decision if a leader does not drain in time.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,6 +54,10 @@ pub struct Drains {
     proposals: Proposals,
     /// Only in memory: the next controller announces again.
     reports: watch::Sender<Reports>,
+    /// The brokers that have not answered the announcement of the quorum's end.
+    unready: watch::Sender<BTreeSet<BrokerId>>,
+    /// The voters that have said that they stop, each with its process.
+    stopping: Arc<Mutex<HashMap<BrokerId, Uuid>>>,
 }
 
 /// The end of one attempt to decide.
@@ -55,7 +69,12 @@ enum Step<T> {
 
 impl Drains {
     pub fn new(proposals: Proposals) -> Self {
-        Self { proposals, reports: watch::Sender::default() }
+        Self {
+            proposals,
+            reports: watch::Sender::default(),
+            unready: watch::Sender::default(),
+            stopping: Arc::default(),
+        }
     }
 
     pub fn note(&self, image: &MetadataImage, leaders: Vec<PartitionLeader>) {
@@ -64,6 +83,34 @@ impl Drains {
             reports.extend(leaders.into_iter().map(|leader| (leader, now)));
             reports.retain(|(id, epoch), _| image.partition(id).is_some_and(|state| state.leader_epoch == *epoch));
         });
+    }
+
+    /// Notes that a voter stops, and returns whether a majority stays. `running` has the process of each voter that runs.
+    pub fn keeps_majority_without(&self, id: BrokerId, running: &HashMap<BrokerId, Uuid>, voter_count: usize) -> bool {
+        let mut stopping = self.stopping.lock();
+        stopping.extend(running.get(&id).map(|process| (id, *process)));
+        running.iter().filter(|(voter, process)| stopping.get(voter) != Some(process)).count() * 2 > voter_count
+    }
+
+    pub fn note_ready_for_quorum_end(&self, id: BrokerId) {
+        self.unready.send_if_modified(|unready| unready.remove(&id));
+    }
+
+    /// Returns when the leaders have disqualified the eligible replicas that lag, or have had their time.
+    ///
+    /// # Errors
+    /// As [`Proposals::propose`].
+    pub async fn announce_quorum_end(&self) -> Result<(), ClusterError> {
+        let unready = self.unready.clone();
+        let announce = move |image: &MetadataImage| {
+            unready.send_replace(leaders_to_warn(image));
+            let is_needed = !unready.borrow().is_empty();
+            Decision { records: Vec::from_iter(is_needed.then_some(Record::QuorumEndAnnounced)), reply: () }
+        };
+        self.proposals.propose(announce).await?;
+
+        let _ = timeout(QUORUM_END_PATIENCE, self.unready.subscribe().wait_for(BTreeSet::is_empty)).await;
+        Ok(())
     }
 
     /// As [`Proposals::propose`], but the leaders that the decision deposes drain first.
@@ -103,6 +150,16 @@ impl Drains {
             }
         }
     }
+}
+
+/// The leaders of the partitions that can have both a leader and eligible replicas, and take `acks=1` writes.
+fn leaders_to_warn(image: &MetadataImage) -> BTreeSet<BrokerId> {
+    if image.format_version() < DRAINS_SINCE {
+        return BTreeSet::new();
+    }
+
+    let topics = image.topics().filter(|topic| !is_internal(&topic.name) && image.elr_below(topic) > Some(1));
+    topics.flat_map(|topic| &topic.partitions).filter(|state| state.has_leader()).map(|state| state.leader).collect()
 }
 
 /// `overdue` is set once the leaders have had their time.
@@ -181,6 +238,17 @@ impl Cluster {
         Ok(reply)
     }
 
+    /// Call it when this node has left its partitions, before it stops.
+    pub(in crate::cluster) async fn announce_stop_of_voter(&self) {
+        let is_voter = matches!(self.part(), Part::Voter(_));
+        if !is_voter || self.leader().is_none() || leaders_to_warn(&self.image()).is_empty() {
+            return;
+        }
+
+        // Without an answer, the quorum has ended already.
+        let _ = timeout(QUORUM_END_PATIENCE * 3 / 2, self.ask_leader(BrokerRequest::VoterStops(self.node_id()))).await;
+    }
+
     /// # Errors
     /// If the quorum has no leader for long.
     pub async fn report_drained(&self, leaders: Vec<PartitionLeader>) -> Result<(), ClusterError> {
@@ -193,8 +261,6 @@ impl Cluster {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
     use crate::cluster::metadata::apply::apply;
     use crate::cluster::metadata::format::FEATURE;

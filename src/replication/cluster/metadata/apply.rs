@@ -61,6 +61,7 @@ fn apply_one(image: &mut MetadataImage, record: &Record, delta: &mut Delta) -> R
             delta.configs.insert(resource.clone());
         }
         Record::ElectionsAnnounced { leaders } => delta.to_drain.extend(leaders),
+        Record::QuorumEndAnnounced => delta.quorum_ends = true,
         Record::LeaderRestarted { id } => restart_leader(image, *id, delta),
         Record::EligibleReplicasCleared { topic_id } => fence::clear_eligible(image, *topic_id, delta),
         Record::BrokerRegistered(_)

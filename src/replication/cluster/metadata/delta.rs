@@ -23,6 +23,8 @@ pub struct Delta {
     pub archives: BTreeSet<TopicIdPartition>,
     /// Leaders that are about to be deposed. A snapshot does not have them.
     pub to_drain: BTreeSet<PartitionLeader>,
+    /// The quorum is about to lose its majority. A snapshot does not say so.
+    pub quorum_ends: bool,
     pub configs: BTreeSet<ConfigResource>,
     /// Brokers that were registered, changed or unregistered.
     pub brokers: BTreeSet<BrokerId>,
@@ -44,6 +46,7 @@ impl Delta {
             && self.partitions.is_empty()
             && self.archives.is_empty()
             && self.to_drain.is_empty()
+            && !self.quorum_ends
             && self.configs.is_empty()
             && self.brokers.is_empty()
             && !self.features_changed
@@ -90,6 +93,7 @@ impl Delta {
         }
         self.archives.extend(later.archives);
         self.to_drain.extend(later.to_drain);
+        self.quorum_ends |= later.quorum_ends;
         self.configs.extend(later.configs);
         self.brokers.extend(later.brokers);
         self.features_changed |= later.features_changed;

@@ -323,6 +323,8 @@ pub enum Record {
     ElectionsAnnounced {
         leaders: Vec<PartitionLeader>,
     },
+    /// A voter stops, and the others have no majority (`controller/drains.rs`). The image stays as it is.
+    QuorumEndAnnounced,
     /// A kind that released nodes do not know. New kinds go before it.
     #[cfg(test)]
     MadeUp,
@@ -352,7 +354,7 @@ impl Record {
             | Self::LogsDoubted { .. }
             | Self::TailsDoubted { .. }
             | Self::LostTailsReported { .. } => REWINDS_SINCE,
-            Self::ElectionsAnnounced { .. } => super::format::DRAINS_SINCE,
+            Self::ElectionsAnnounced { .. } | Self::QuorumEndAnnounced => super::format::DRAINS_SINCE,
             Self::ClusterCreated { .. }
             | Self::TopicCreated { .. }
             | Self::PartitionsAdded { .. }

@@ -130,6 +130,7 @@ pub enum BrokerRequest {
         epoch: i64,
         lagging: Vec<(TopicIdPartition, Replicas)>,
     },
+    VoterStops(BrokerId),
 }
 
 impl BrokerRequest {
@@ -147,7 +148,7 @@ impl BrokerRequest {
             Self::UseSchemaIds(_) | Self::EndsWithTails { .. } | Self::RaiseMinInSync(_) => 7,
             Self::NoteRetention { .. } => crate::cluster::static_retention::NOTES_SINCE,
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
-            Self::Drained(_) | Self::Disqualify { .. } => DRAINS_SINCE,
+            Self::Drained(_) | Self::Disqualify { .. } | Self::VoterStops(_) => DRAINS_SINCE,
             Self::Usage { .. } | Self::WantReplicas { .. } => BALANCE_SINCE,
             Self::Shrink { .. } => VERIFIED_DROPS_SINCE,
             Self::RegisterRewound { .. }
@@ -219,6 +220,7 @@ pub enum BrokerAnswer {
     ReplicasWanted,
     /// The offset of an image that has the change.
     Disqualified(i64),
+    VoterMayStop,
 }
 
 impl From<ApiError> for BrokerAnswer {

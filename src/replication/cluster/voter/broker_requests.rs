@@ -152,7 +152,14 @@ impl Voter {
                 let decided = self.drains.propose(Undrained::Fail, decide).await;
                 decided.map(|done| done.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::Shrunk))
             }
+            BrokerRequest::VoterStops(id) if self.keeps_majority_without(id) => Ok(BrokerAnswer::VoterMayStop),
+            BrokerRequest::VoterStops(_) => {
+                self.drains.announce_quorum_end().await.map(|()| BrokerAnswer::VoterMayStop)
+            }
             BrokerRequest::Disqualify { id, epoch, lagging } => {
+                if lagging.is_empty() {
+                    self.drains.note_ready_for_quorum_end(id);
+                }
                 let decided = self.propose(move |image| isr::disqualify(image, id, epoch, &lagging)).await;
                 decided
                     .map(|(done, offset)| done.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::Disqualified(offset)))
@@ -166,6 +173,19 @@ impl Voter {
             ClusterError::NotLeader { .. } | ClusterError::Superseded | ClusterError::Closed => BrokerAnswer::NotHere,
             other => ApiError::new(ResponseError::UnknownServerError, other.to_string()).into(),
         })
+    }
+
+    fn keeps_majority_without(&self, stopping: BrokerId) -> bool {
+        let image = self.image();
+        let (voters, _) = self.members().membership();
+        let process_of =
+            |id| if id == self.node_id() { Some(self.incarnation_id()) } else { self.contacts().process_of(id) };
+
+        // A voter whose broker is not active may have told an earlier leader that it stops.
+        let ids =
+            voters.iter().map(|voter| voter.node_id).filter(|id| image.broker(*id).is_none_or(|one| one.is_active()));
+        let running = ids.filter_map(|id| Some((id, process_of(id)?))).collect();
+        self.drains.keeps_majority_without(stopping, &running, voters.len())
     }
 
     /// The metadata tell of a restore only after their next command.

@@ -22,6 +22,24 @@ impl Partition {
         }
     }
 
+    /// Those of [`Self::to_disqualify`] that are eligible.
+    pub(in crate::replica) fn lagging_eligible(&self, acks_1_end: i64) -> Replicas {
+        let mut lagging = self.to_disqualify(acks_1_end);
+        if let Some(followers) = self.progress.followers.lock().as_ref() {
+            lagging.retain(|id| followers.is_eligible(*id));
+        }
+        lagging
+    }
+
+    /// For the rest of this leader epoch, an `acks=1` write waits until the eligible replicas have it, or are disqualified.
+    /// That is for a partition with too few replicas in sync: only then are others eligible.
+    pub(in crate::replica) fn mind_eligible(&self) {
+        let leader_epoch = self.leadership().leader_epoch;
+        if self.progress.followers.lock().as_ref().is_some_and(|followers| followers.are_too_few()) {
+            self.minds_eligible_in.fetch_max(leader_epoch, Ordering::SeqCst);
+        }
+    }
+
     fn has_successor_besides(&self, lagging: &Replicas) -> bool {
         self.progress.followers.lock().as_ref().is_some_and(|followers| followers.has_successor_besides(lagging))
     }

@@ -45,6 +45,9 @@ impl Partition {
             return Err(self.not_leader());
         }
 
+        if self.may_have_successor() {
+            return Ok(true);
+        }
         // Before the flags are read: either a handover sees this write, or this write sees the handover.
         self.acks_1_end.fetch_max(end_offset, Ordering::SeqCst);
 
@@ -53,12 +56,20 @@ impl Partition {
         let hands_over = is_stopping
             || self.is_leaving.load(Ordering::Acquire)
             || self.drains_in.load(Ordering::SeqCst) == leadership.leader_epoch;
+        let minds_eligible = is_stopping
+            || self.pending_changes.is_quorum_ending.load(Ordering::SeqCst)
+            || self.minds_eligible_in.load(Ordering::SeqCst) == leadership.leader_epoch;
         drop(leadership);
+        if hands_over && self.is_copied(end_offset) != Some(true) {
+            return Ok(true);
+        }
 
-        // After a stop, a replica outside the ISR can be the successor too (KIP-966).
-        let lacks_copy =
-            || self.is_copied(end_offset) != Some(true) || (is_stopping && !self.lagging(end_offset).is_empty());
-        Ok(self.may_have_successor() || (hands_over && lacks_copy()))
+        // A replica outside the ISR can become the successor too (KIP-966).
+        let has_lagging_eligible = minds_eligible && !self.lagging_eligible(end_offset).is_empty();
+        if has_lagging_eligible && !is_stopping {
+            self.pending_changes.disqualify.add(self.id());
+        }
+        Ok(has_lagging_eligible)
     }
 
     /// Whether each replica that could take over has the log up to here. `None` unless this broker leads other replicas.
@@ -276,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_that_stops_acknowledges_nothing_that_an_eligible_replica_lacks() {
+    async fn before_a_handover_a_write_waits_until_no_eligible_replica_lacks_it() {
         let leader = Leader::new(2);
         let mut config = (*leader.1.config()).clone();
         config.min_insync_replicas = 2;
@@ -290,9 +301,19 @@ mod tests {
         assert!(leader.is_acknowledged(offset));
         assert_eq!(leader.1.lagging(leader.1.acks_1_end())[..], [2]);
 
-        leader.1.pending_changes.is_stopping.store(true, Ordering::SeqCst);
         let offset = leader.write().unwrap();
+        let pending = &leader.1.pending_changes;
+        for flag in [&pending.is_stopping, &pending.is_quorum_ending] {
+            flag.store(true, Ordering::SeqCst);
+            assert!(!leader.is_acknowledged(offset));
+            flag.store(false, Ordering::SeqCst);
+        }
+        leader.1.mind_eligible();
         assert!(!leader.is_acknowledged(offset));
+        assert_eq!(pending.disqualify.take(), [leader.1.id()]);
+
+        leader.1.set_leadership(&led_by(ME, 0, 3, 1));
+        assert!(leader.is_acknowledged(offset));
     }
 
     #[tokio::test(start_paused = true)]
