@@ -109,12 +109,18 @@ impl History {
         (!is_one_base).then(|| format!("beside the needed segments, the bucket has {keys:?}"))
     }
 
-    /// The keys of objects with a batch that is neither deleted nor in a needed segment.
+    /// The keys of objects with a batch that is neither deleted nor in a needed segment. In a compacted log, such a batch
+    /// counts only if another leader has written at its offset since.
     async fn last_copies(&self, number: i32, needed: &BTreeSet<String>) -> BTreeSet<String> {
         let (id, archive) = (self.id(number), self.archive(number));
-        if archive.tiered().is_none() {
+        if archive.chain.is_none() {
             return BTreeSet::new();
         }
+        let replicas = self.world.hosted();
+        let was_replaced = |offset, leader_epoch| {
+            let mut logs = replicas.iter().filter(|(_, of, _)| *of == number).map(|(.., replica)| replica.log());
+            logs.all(|log| log.epoch_at(offset).expect("epochs") > Some(leader_epoch))
+        };
 
         let bucket = Bucket::new(self.remote.objects.clone(), "simulated".into(), Arc::clone(&self.config));
         let mut keys_by_batch: BTreeMap<(i64, u32), Vec<String>> = BTreeMap::new();
@@ -126,7 +132,9 @@ impl History {
             for block in &footer.blocks {
                 let bytes = bucket.block(id, &segment, block).await.unwrap_or_default();
                 for header in Batches::new(&bytes).map(|batch| batch.expect("a batch").header) {
-                    keys_by_batch.entry((header.last_offset(), header.crc)).or_default().push(listed.key.clone());
+                    if archive.tiered().is_some() || was_replaced(header.last_offset(), header.leader_epoch) {
+                        keys_by_batch.entry((header.last_offset(), header.crc)).or_default().push(listed.key.clone());
+                    }
                 }
             }
         }
