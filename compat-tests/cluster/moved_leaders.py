@@ -157,14 +157,22 @@ def test_a_leader_that_is_unregistered_while_it_runs_keeps_all_records() -> None
         writer.check(controller)
 
 
-def test_a_leader_is_not_unregistered_in_favour_of_an_eligible_replica() -> None:
+@contextlib.contextmanager
+def leader_ahead_of_an_eligible_replica() -> Iterator[tuple[Cluster, Writer]]:
+    """Broker 3 is stopped and eligible. Only broker 2 has the ten records."""
     with Cluster(voters=1, outside=2) as cluster:
-        controller, leader, follower = cluster.nodes.values()
+        controller, _, follower = cluster.nodes.values()
         create(controller, "records", "2:3", "--config", "min.insync.replicas=2")
         assert follower.stop() == 0
         eventually("it is eligible", lambda: "\tElr: 3\t" in describe(controller))
         writer = Writer(controller)
         writer.write(10)
+        yield cluster, writer
+
+
+def test_a_leader_is_not_unregistered_in_favour_of_an_eligible_replica() -> None:
+    with leader_ahead_of_an_eligible_replica() as (cluster, writer):
+        controller, leader, follower = cluster.nodes.values()
 
         said = tool("cluster", "unregister", "--id", leader.node_id, node=controller, check=False)
         assert "only complete replica" in said, said
@@ -176,13 +184,8 @@ def test_a_leader_is_not_unregistered_in_favour_of_an_eligible_replica() -> None
 
 
 def test_a_leader_that_stops_alone_keeps_its_partition_from_an_eligible_replica() -> None:
-    with Cluster(voters=1, outside=2) as cluster:
+    with leader_ahead_of_an_eligible_replica() as (cluster, writer):
         controller, leader, follower = cluster.nodes.values()
-        create(controller, "records", "2:3", "--config", "min.insync.replicas=2")
-        assert follower.stop() == 0
-        eventually("it is eligible", lambda: "\tElr: 3\t" in describe(controller))
-        writer = Writer(controller)
-        writer.write(10)
 
         assert leader.stop() == 0
         cluster.restart(follower)
@@ -194,12 +197,8 @@ def test_a_leader_that_stops_alone_keeps_its_partition_from_an_eligible_replica(
 
 
 def test_a_leader_that_stops_after_the_controller_keeps_its_partition_too() -> None:
-    with Cluster(voters=1, outside=2) as cluster:
+    with leader_ahead_of_an_eligible_replica() as (cluster, writer):
         controller, leader, follower = cluster.nodes.values()
-        create(controller, "records", "2:3", "--config", "min.insync.replicas=2")
-        assert follower.stop() == 0
-        writer = Writer(controller)
-        writer.write(10)
 
         assert controller.stop() == 0
         assert leader.stop() == 0
