@@ -31,7 +31,7 @@ const SUCCESSOR_CHECK: Duration = Duration::from_millis(50);
 const CONTROLLER_PATIENCE: Duration = Duration::from_secs(1);
 const CONTROLLER_ATTEMPTS: usize = 3;
 
-/// After its announcement. From then on the lease is in doubt, and `acks=1` waits anyway. Or the quorum is back.
+/// So long after the announcement, either the quorum is back, or the lease is in doubt and `acks=1` waits anyway.
 const QUORUM_ENDS_WITHIN: Duration = Duration::from_secs(15);
 
 /// Partitions in one report.
@@ -138,7 +138,7 @@ pub(super) async fn keep(replicator: &Replicator) {
 }
 
 /// Disqualifies the eligible replicas that lack `acks=1` writes, if a write waits for that or the quorum ends.
-pub(super) async fn keep_eligible_complete(Replicator { replicas, cluster, .. }: &Replicator) {
+pub(super) async fn keep_elr_complete(Replicator { replicas, cluster, .. }: &Replicator) {
     let pending = &replicas.pending_changes;
     let mut quorum_is_gone_at = None;
 
@@ -180,7 +180,7 @@ async fn before_election(replicator: &Replicator, leader: PartitionLeader) -> Op
     };
 
     partition.drain(leader_epoch).await.ok()?;
-    partition.mind_eligible();
+    partition.require_complete_elr();
     Some((leader, partition.lagging_eligible(partition.acks_1_end())))
 }
 

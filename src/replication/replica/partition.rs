@@ -292,8 +292,8 @@ pub struct Partition {
     is_leaving: AtomicBool,
     /// The last leader epoch whose end the controller has announced.
     drains_in: AtomicI32,
-    /// See [`Self::mind_eligible`].
-    minds_eligible_in: AtomicI32,
+    /// See [`Self::require_complete_elr`].
+    complete_elr_in: AtomicI32,
     /// The end of the last `acks=1` write since this broker leads.
     acks_1_end: AtomicI64,
     /// Whether the quorum may make this replica leader, because it should have all records.
@@ -404,7 +404,7 @@ impl Partition {
             replaces_all: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
             drains_in: AtomicI32::new(-1),
-            minds_eligible_in: AtomicI32::new(-1),
+            complete_elr_in: AtomicI32::new(-1),
             acks_1_end: AtomicI64::new(0),
             is_counted_on: AtomicBool::new(true),
             rewound_in: AtomicI32::new(0),

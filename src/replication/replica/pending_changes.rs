@@ -31,9 +31,9 @@ pub struct PendingChanges {
     pub drain: Gathered<PartitionLeader>,
     /// This broker leads them, and a write waits until lagging replicas are not eligible any more.
     pub disqualify: Gathered<TopicIdPartition>,
-    /// The quorum is about to lose its majority, so that needs doing now.
+    /// The quorum is about to lose its majority, so all lagging replicas must leave the ELR now.
     pub quorum_ends: Notify,
-    /// Set for a short time from then on.
+    /// Whether `quorum_ends` was notified in the last few seconds.
     pub is_quorum_ending: AtomicBool,
     /// Grows when damaged records are found here, or mended. Then the leaders must hear how much this broker has.
     pub gaps: AtomicU64,

@@ -53,7 +53,7 @@ impl Replicator {
             mender::keep(&replicator),
             handover::keep(&replicator),
             draining::keep(&replicator),
-            draining::keep_eligible_complete(&replicator),
+            draining::keep_elr_complete(&replicator),
             scrub::keep(&replicator.replicas),
             cut_off::keep(&replicator),
             orphans::tell(&replicator)

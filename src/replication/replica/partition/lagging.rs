@@ -33,10 +33,10 @@ impl Partition {
 
     /// For the rest of this leader epoch, an `acks=1` write waits until the eligible replicas have it, or are disqualified.
     /// That is for a partition with too few replicas in sync: only then are others eligible.
-    pub(in crate::replica) fn mind_eligible(&self) {
+    pub(in crate::replica) fn require_complete_elr(&self) {
         let leader_epoch = self.leadership().leader_epoch;
         if self.progress.followers.lock().as_ref().is_some_and(|followers| followers.are_too_few()) {
-            self.minds_eligible_in.fetch_max(leader_epoch, Ordering::SeqCst);
+            self.complete_elr_in.fetch_max(leader_epoch, Ordering::SeqCst);
         }
     }
 

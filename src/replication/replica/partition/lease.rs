@@ -56,16 +56,16 @@ impl Partition {
         let hands_over = is_stopping
             || self.is_leaving.load(Ordering::Acquire)
             || self.drains_in.load(Ordering::SeqCst) == leadership.leader_epoch;
-        let minds_eligible = is_stopping
+        let needs_complete_elr = is_stopping
             || self.pending_changes.is_quorum_ending.load(Ordering::SeqCst)
-            || self.minds_eligible_in.load(Ordering::SeqCst) == leadership.leader_epoch;
+            || self.complete_elr_in.load(Ordering::SeqCst) == leadership.leader_epoch;
         drop(leadership);
         if hands_over && self.is_copied(end_offset) != Some(true) {
             return Ok(true);
         }
 
         // A replica outside the ISR can become the successor too (KIP-966).
-        let has_lagging_eligible = minds_eligible && !self.lagging_eligible(end_offset).is_empty();
+        let has_lagging_eligible = needs_complete_elr && !self.lagging_eligible(end_offset).is_empty();
         if has_lagging_eligible && !is_stopping {
             self.pending_changes.disqualify.add(self.id());
         }
@@ -308,7 +308,7 @@ mod tests {
             assert!(!leader.is_acknowledged(offset));
             flag.store(false, Ordering::SeqCst);
         }
-        leader.1.mind_eligible();
+        leader.1.require_complete_elr();
         assert!(!leader.is_acknowledged(offset));
         assert_eq!(pending.disqualify.take(), [leader.1.id()]);
 
