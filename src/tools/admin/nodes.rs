@@ -161,7 +161,7 @@ impl Session<'_> {
             self.wait_until(|state| are_removed(state, &ids)).await?;
             self.say(&format!("{subject} is removed and may be stopped."));
         } else {
-            self.say(&format!("{subject} is leaving. Do not stop it until `ottla nodes` shows it as removed."));
+            self.say(&format!("{subject} is leaving. Keep its disk until `ottla nodes` shows it as removed. If it runs, keep it running until then."));
         }
         Ok(())
     }
