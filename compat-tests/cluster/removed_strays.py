@@ -1,5 +1,6 @@
 """People delete the disk of a removed node. So a removal waits while a former replica there may be the last copy."""
 
+import json
 import re
 import time
 
@@ -94,3 +95,90 @@ def test_a_removal_does_not_wait_for_the_delay_of_a_second_copy() -> None:
         cluster.restart(former)
         tool("nodes", "--timeout", "30s", "remove", 2, "--wait", node=controller)
         assert read(controller, "records", "before") == RECORDS
+
+
+def until_reported(controller: Node) -> None:
+    eventually("it is reported", lambda: "a broker has reported that it may have the last copy" in controller.log, 30)
+
+
+def until_down(controller: Node, node: Node) -> None:
+    def is_down() -> bool:
+        nodes = json.loads(tool("nodes", "--json", node=controller))["nodes"]
+        return not any(one["is_running"] for one in nodes if one["id"] == node.node_id)
+
+    eventually("it is down", is_down)
+
+
+def check_refused(controller: Node, holder: Node) -> None:
+    for command, overrule in ((("cluster", "unregister", "--id"), "--force"), (("nodes", "remove"), "--lose-records")):
+        said = tool(*command, holder.node_id, node=controller, check=False)
+        assert "may have the last copy" in said and overrule in said, said
+
+
+@Schedule(seconds=12)
+def test_a_dead_node_that_has_reported_a_last_copy_goes_only_if_that_is_given_up() -> None:
+    for overrule in (("cluster", "unregister", "--id", 2, "--force"), ("nodes", "remove", 2, "--lose-records", "--wait")):
+        with Cluster(voters=1, outside=1) as cluster:
+            controller, former = cluster.nodes.values()
+            move_while_down(controller, former, loses_records=True)
+            cluster.restart(former)
+            until_reported(controller)
+            assert "lost in an unclean election" in tool("nodes", "remove", 2, "--dry-run", node=controller)
+            former.kill()
+            until_down(controller, former)
+            check_refused(controller, former)
+
+            assert controller.stop() == 0
+            cluster.restart(controller)
+            check_refused(controller, former)
+            tool(*overrule, node=controller)
+
+
+@Schedule(seconds=6)
+def test_a_cancelled_removal_does_not_forget_a_last_copy() -> None:
+    with Cluster(voters=1, outside=1) as cluster:
+        controller, former = cluster.nodes.values()
+        move_while_down(controller, former, loses_records=True)
+        cluster.restart(former)
+        until_held_up(controller, former, "lost in an unclean election")
+        until_reported(controller)
+        assert former.stop() == 0
+
+        tool("nodes", "remove", 2, "--cancel", node=controller)
+        check_refused(controller, former)
+
+
+@Schedule(seconds=8)
+def test_a_dead_node_is_removed_if_its_last_copy_was_moved_away_before() -> None:
+    with Cluster(voters=1, outside=1) as cluster:
+        controller, former = cluster.nodes.values()
+        # This stray has another copy, and no check of it is due for days.
+        move_while_down(controller, former, loses_records=False)
+        saved = log_dirs(former)[0] / "truncated"
+        (saved / "other-0").mkdir(parents=True)
+        (saved / "other-0" / "0.committed.log").write_bytes(b"records")
+        cluster.restart(former)
+        until_reported(controller)
+
+        saved.rename(controller.folder / "saved")
+        eventually("the controller knows it", lambda: "a broker has no last copy any more" in controller.log, 30)
+        former.kill()
+        until_down(controller, former)
+        said = tool("nodes", "remove", 2, node=controller)
+        assert "is leaving" in said and "Do not stop it" not in said, said
+        tool("nodes", "--timeout", "30s", "remove", 2, "--wait", node=controller)
+
+
+@Schedule(seconds=6)
+def test_a_removal_says_that_it_cannot_read_the_saved_records() -> None:
+    with Cluster(voters=1, outside=1) as cluster:
+        controller, leaving = cluster.nodes.values()
+        # Permissions would not stop root.
+        saved = log_dirs(leaving)[0] / "truncated"
+        saved.touch()
+        until_held_up(controller, leaving, str(saved))
+        said = tool("nodes", node=controller)
+        assert f"cannot read {saved}" in said and "has saved records in" not in said, said
+
+        saved.unlink()
+        eventually("it is removed", lambda: is_removed(leaving))

@@ -14,8 +14,8 @@ use super::controller::pace::Pace;
 use super::decide::plan::obstacles::name_partitions;
 use super::decide::plan::{self, Facts, Step, Usage, summary};
 use super::decide::restarts::{self, QuorumView};
-use super::decide::{growth, moves, nodes, shrinking};
-use super::metadata::balance::NodeMark;
+use super::decide::{growth, moves, nodes, shrinking, strays};
+use super::metadata::balance::{NodeMark, StrayCheck};
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
 use super::voter::Voter;
 use super::{Cluster, ClusterError, Decision, MetadataImage, Part};
@@ -173,6 +173,7 @@ impl Rounds {
     ) -> Result<Duration, ClusterError> {
         let image = voter.image();
         voter.observations.lock().note_brokers(&image);
+        note_stray_checks(voter).await?;
         limit_declared_growth(voter).await?;
 
         let is_removing = image.node_marks().any(|(_, mark)| mark != NodeMark::Removed);
@@ -304,6 +305,29 @@ fn publish(voter: &Voter, progress: PlanSummary) {
     if before.moves_left > 0 && progress.moves_left == 0 {
         info!("the balancer has no moves left");
     }
+}
+
+async fn note_stray_checks(voter: &Voter) -> Result<(), ClusterError> {
+    let before = voter.image();
+    let reports = voter.observations.lock().stray_reports(&before);
+    let decide = move |image: &MetadataImage| Decision { records: strays::note_checks(image, &reports), reply: () };
+    if decide(&before).records.is_empty() {
+        return Ok(());
+    }
+    voter.propose(decide).await?;
+
+    let after = voter.image();
+    for node in after.brokers().map(|broker| broker.id) {
+        match [&before, &after].map(|image| image.stray_check(node).is_some_and(StrayCheck::may_have_last_copy)) {
+            [false, true] => warn!(
+                node,
+                "a broker has reported that it may have the last copy of some records, so keep its disk. `ottla nodes remove ID --dry-run` names them"
+            ),
+            [true, false] => info!(node, "a broker has no last copy any more"),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 async fn limit_declared_growth(voter: &Voter) -> Result<(), ClusterError> {

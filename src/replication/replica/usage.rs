@@ -1,5 +1,5 @@
 //! Tells the active controller how full this broker is, and how large its replicas are. The planner needs both.
-//! A leaving broker also tells whether it may have a last copy, because its removal waits for that.
+//! It also tells whether it may have a last copy, because a removal depends on that (`cluster/decide/strays.rs`).
 
 use arc_swap::ArcSwap;
 use std::collections::BTreeSet;
@@ -15,6 +15,7 @@ use crate::cluster::{Cluster, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::protocol::nodes::DiskUse;
 use crate::store::{Health, TRUNCATED};
+use crate::types::BrokerId;
 use crate::types::blocking::may_block;
 
 /// While replicas move, people watch the progress.
@@ -53,8 +54,10 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
         let Some(space_bytes) = space_bytes else { continue };
         let mut usage = measure(&replicas, &config.load_full(), space_bytes);
         if is_emptied {
-            usage.strays = stray_report(&replicas, &cluster, &image).await;
+            // Until then, the replicas that have just left may not be strays yet.
+            cluster.wait_published(image.offset()).await;
         }
+        usage.strays = may_block(|| stray_report(&replicas, &image, cluster.node_id(), is_emptied));
         match cluster.report_usage(usage).await {
             Ok(()) => {
                 reported_at = Instant::now();
@@ -65,19 +68,32 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
     }
 }
 
-async fn stray_report(replicas: &ReplicaManager, cluster: &Cluster, image: &MetadataImage) -> Option<StrayReport> {
-    // Until then, the replicas that have just left may not be strays yet.
-    cluster.wait_published(image.offset()).await;
-
-    let broker_epoch = image.broker(cluster.node_id())?.epoch;
+/// Blocks.
+fn stray_report(
+    replicas: &ReplicaManager,
+    image: &MetadataImage,
+    id: BrokerId,
+    is_emptied: bool,
+) -> Option<StrayReport> {
+    let broker_epoch = image.broker(id)?.epoch;
     let doubts = replicas.doubted_strays(image);
-    if doubts.iter().any(|(_, doubt)| doubt.awaits_check()) {
+    if doubts.iter().any(|(_, doubt)| doubt.awaits_check()) && strays::awaits_checks(image, id) {
         replicas.check_strays_soon();
     }
-    let folders = replicas.stores().iter().map(|store| store.path().join(TRUNCATED));
-    // What is unreadable is not empty.
-    let saved_in = folders.filter(|folder| may_block(|| truncated::has_kept_files(folder)).unwrap_or(true));
-    Some(StrayReport { broker_epoch, doubts, saved_in: saved_in.map(|folder| folder.display().to_string()).collect() })
+
+    let mut report = StrayReport { broker_epoch, is_emptied, doubts, ..StrayReport::default() };
+    let mut has_seen_all = replicas.stores().iter().all(|store| store.offline().is_none());
+    for folder in replicas.stores().iter().map(|store| store.path().join(TRUNCATED)) {
+        match truncated::has_kept_files(&folder) {
+            Ok(false) => {}
+            Ok(true) => report.saved_in.push(folder.display().to_string()),
+            Err(error) if is_emptied => report.unreadable.push((folder.display().to_string(), error.to_string())),
+            Err(_) => has_seen_all = false,
+        }
+    }
+
+    // A disk that fails must not end an earlier finding. It is none either: people remove nodes for that reason.
+    (is_emptied || has_seen_all || report.has_findings()).then_some(report)
 }
 
 /// What a disk must keep of a replica. The rest is in the bucket, and can be evicted.

@@ -28,8 +28,7 @@ const CONFIG: Opt = Opt::value("config", "CONFIG", Kind::File, "The old name of 
 const COMMAND_CONFIG: Opt = ARGPARSE_COMMAND_CONFIG.also(&["c"]);
 const ID: Opt = Opt::value("id", "ID", Kind::Integer, "The broker's id.").also(&["i"]).required();
 const CONTROLLER_ID: Opt = Opt::value("id", "ID", Kind::Integer, "The controller's id.").also(&["i"]).required();
-const FORCE: Opt =
-    Opt::flag("force", "Unregister the broker even if it has the only complete replica of a partition.").own();
+const FORCE: Opt = Opt::flag("force", "Unregister the broker even if it may have the last copy of some records.").own();
 const FENCED: Opt = Opt::flag("include-fenced-brokers", "Also list brokers that are registered, but not serving.");
 
 const CONNECTION: &[Exclusive] = &[Exclusive { required: true, options: &[SERVER, CONTROLLER] }];

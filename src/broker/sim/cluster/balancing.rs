@@ -2,7 +2,7 @@
 //! `BALANCE_SEEDS` sets the number of histories, and `CLUSTER_SEED` repeats one.
 
 use super::*;
-use crate::cluster::decide::strays::is_emptied;
+use crate::cluster::decide::strays::awaits_checks;
 use crate::cluster::metadata::balance::NodeMark;
 use crate::protocol::nodes::{ChangeNodes, Consent, NodesChange, Verdict};
 use crate::replica::usage;
@@ -41,7 +41,7 @@ async fn remove_strays_to_leave(replicas: Arc<ReplicaManager>, cluster: Arc<Clus
     loop {
         replicas.next_suspension().await;
         let image = cluster.image();
-        if is_emptied(&image, cluster.node_id()) {
+        if awaits_checks(&image, cluster.node_id()) {
             // If a disk has failed, the next report asks for another round.
             let _ = replicas.remove_strays(&image, 0, 1000).await;
         }

@@ -15,7 +15,7 @@ use crate::types::BrokerId;
 /// Brokers report at least every 10 s.
 const REPORT_COUNTS_FOR: Duration = Duration::from_secs(60);
 
-/// A leaving broker without replicas reports every second.
+/// For a report without findings. A leaving broker without replicas reports every second.
 const STRAY_REPORT_COUNTS_FOR: Duration = Duration::from_secs(5);
 
 /// Nodes often come in groups. To spread the load after the first of them would copy replicas twice.
@@ -58,7 +58,9 @@ impl Observations {
         self.reports.retain(|id, (at, _)| image.is_active(*id) && at.elapsed() < REPORT_COUNTS_FOR);
         // Findings stay while their broker is down: the metadata keep only that there are some.
         self.strays.retain(|id, (at, report)| {
-            strays::is_emptied(image, *id) && (report.has_findings() || at.elapsed() < STRAY_REPORT_COUNTS_FOR)
+            let is_cancelled = report.is_emptied && !strays::is_emptied(image, *id);
+            let is_fresh = at.elapsed() < STRAY_REPORT_COUNTS_FOR && !is_cancelled;
+            image.broker(*id).is_some() && (report.has_findings() || is_fresh)
         });
 
         let active: BTreeSet<BrokerId> = image.brokers().filter(|one| one.is_active()).map(|one| one.id).collect();

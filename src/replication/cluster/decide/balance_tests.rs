@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::plan::{Facts, Plan, Step, Usage, plan};
 use super::restarts::QuorumView;
 use super::strays::{Doubt, StrayReport, StrayReports};
-use super::{Randomness, SeededRandomness, brokers, growth, moves, nodes, shrinking};
+use super::{Randomness, SeededRandomness, brokers, growth, moves, nodes, shrinking, strays};
 use crate::cluster::fixtures::broker;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::balance::{BALANCE_SINCE, BalanceChange, NodeMark, WantedFactor};
@@ -117,11 +117,15 @@ impl Model {
         usage.retain(|id, _| self.image.is_active(*id));
         let usage = usage.into_iter().map(|(id, usage)| (id, Arc::new(usage))).collect();
 
-        let clean =
-            self.image.brokers().map(|one| (one.id, StrayReport { broker_epoch: one.epoch, ..StrayReport::default() }));
+        let clean = self.image.brokers().map(|one| (one.id, self.report(one.id, &[])));
         let by_broker = clean.chain(self.strays.clone()).map(|(id, report)| (id, Arc::new(report))).collect();
         let strays = StrayReports { by_broker, long_down: self.dead.clone() };
         Facts { usage, dead: self.dead.clone(), strays }
+    }
+
+    fn report(&self, id: BrokerId, doubts: &[(TopicIdPartition, Doubt)]) -> StrayReport {
+        let broker_epoch = self.image.broker(id).unwrap().epoch;
+        StrayReport { broker_epoch, is_emptied: true, doubts: doubts.to_vec(), ..StrayReport::default() }
     }
 
     fn plan(&self) -> Plan {
@@ -169,6 +173,7 @@ impl Model {
             let running: Vec<_> = self.image.balancer_moves().collect();
             if begun.is_empty() && running.is_empty() {
                 self.apply(&moves::prefer(&self.image, &self.image, &self.plan().leaders, true));
+                self.apply(&strays::note_checks(&self.image, &self.facts().strays));
                 self.apply(&nodes::complete_removals(&self.image, &self.quorum, &self.facts().strays).records);
                 self.apply(&growth::grow(&self.image, &growth::Hosts::default(), 1).records);
                 return taken;

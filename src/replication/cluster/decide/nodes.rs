@@ -205,6 +205,10 @@ fn remove(
             return Err(format!("{awaited}. Start it, or give its records up with --lose-records."));
         }
         if !consent.lose_records && image.broker(id).is_some_and(|broker| !broker.is_active()) {
+            // A removal that has begun waits instead, because scripts repeat the command.
+            if let Some(reported) = strays::reported_last_copy(image, id).filter(|_| image.node_mark(id).is_none()) {
+                return Err(format!("{reported}. Start it, or give these records up with --lose-records."));
+            }
             warnings.push(format!(
                 "Node {id} is down, so it cannot check whether a former replica on it is a last copy. If its disk still works, start it."
             ));
@@ -290,7 +294,7 @@ pub fn complete_removals(
     quorum: &QuorumView,
     reports: &StrayReports,
 ) -> Decision<Vec<BrokerId>> {
-    let mut decision = Decision { records: strays::note_checks(image, reports), reply: Vec::new() };
+    let mut decision = Decision { records: Vec::new(), reply: Vec::new() };
     for (id, mark) in image.node_marks() {
         if mark == NodeMark::Removed || quorum.voters.contains(&id) || image.hosts_replicas(id) {
             continue;

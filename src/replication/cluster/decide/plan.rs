@@ -43,7 +43,7 @@ pub struct Usage {
     pub damaged: BTreeSet<TopicIdPartition>,
     /// Whether it has `ottla.bucket.url`.
     pub has_bucket: bool,
-    /// Only from a leaving broker without replicas.
+    /// `None` if it cannot tell. What it has reported before then still counts.
     pub strays: Option<StrayReport>,
 }
 

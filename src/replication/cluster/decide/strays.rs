@@ -1,5 +1,8 @@
-//! Whether the strays of a leaving broker hold its removal up. People delete the disk of a removed node, and a stray
-//! may be the last copy of its records (`replica/manager/strays.rs`).
+//! Whether the strays of a broker hold its removal up. People delete the disk of a removed node, and a stray may be the
+//! last copy of its records (`replica/manager/strays.rs`).
+//!
+//! A broker that is down cannot say what it has. So every broker reports its findings all the time, and the metadata
+//! keep whether there are any. Only a leaving broker must also check that each stray has another copy.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,23 +42,28 @@ impl Doubt {
     }
 }
 
-/// What a leaving broker reports once it has no replicas. Its fields are part of the format of messages.
+/// What a broker reports with its usage. Its fields are part of the format of messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrayReport {
     pub broker_epoch: i64,
+    /// Whether it was leaving and had no replicas. Otherwise more strays may follow.
+    pub is_emptied: bool,
     /// Without the strays whose records have another copy, or are deleted.
     pub doubts: Vec<(TopicIdPartition, Doubt)>,
     /// The folders in which it has saved committed records that the other replicas lack (`replica/truncated.rs`).
     pub saved_in: Vec<String>,
+    /// The folders for such records that it cannot read, each with the error.
+    pub unreadable: Vec<(String, String)>,
 }
 
 impl StrayReport {
     pub fn has_findings(&self) -> bool {
-        !self.saved_in.is_empty() || self.doubts.iter().any(|(_, doubt)| !doubt.awaits_check())
+        let may_have_saved = !self.saved_in.is_empty() || !self.unreadable.is_empty();
+        may_have_saved || self.doubts.iter().any(|(_, doubt)| !doubt.awaits_check())
     }
 }
 
-/// What the active controller has heard from leaving brokers.
+/// What the active controller has heard from the brokers.
 #[derive(Clone, Debug, Default)]
 pub struct StrayReports {
     pub by_broker: BTreeMap<BrokerId, Arc<StrayReport>>,
@@ -64,12 +72,16 @@ pub struct StrayReports {
 }
 
 impl StrayReports {
-    /// Whether the broker's newest process has said that it has no last copy.
+    /// The report of the broker's newest process, if that runs.
+    fn current(&self, image: &MetadataImage, id: BrokerId) -> Option<&StrayReport> {
+        let broker = image.broker(id).filter(|broker| broker.is_active())?;
+        self.by_broker.get(&id).map(|report| &**report).filter(|report| report.broker_epoch == broker.epoch)
+    }
+
+    /// Whether the broker has said that it has no replicas and no last copy.
     fn has_passed(&self, image: &MetadataImage, id: BrokerId) -> bool {
-        let report = self.by_broker.get(&id).zip(image.broker(id));
-        report.is_some_and(|(report, broker)| {
-            report.broker_epoch == broker.epoch && report.doubts.is_empty() && report.saved_in.is_empty()
-        })
+        self.current(image, id)
+            .is_some_and(|report| report.is_emptied && report.doubts.is_empty() && !report.has_findings())
     }
 
     /// Newer than the one in the metadata.
@@ -78,32 +90,53 @@ impl StrayReports {
             return Some(StrayCheck::HasFindings);
         }
 
-        match image.is_active(id) {
-            true if self.has_passed(image, id) => Some(StrayCheck::Due),
-            true => image.stray_check(id).or(Some(StrayCheck::Due)),
-            false => image.stray_check(id),
+        let noted = image.stray_check(id);
+        let due = (is_leaving(image, id) && image.is_active(id)).then_some(StrayCheck::Due);
+        match self.current(image, id) {
+            Some(report) if report.doubts.is_empty() => due,
+            Some(_) if noted.is_some_and(StrayCheck::may_have_last_copy) => Some(StrayCheck::HadFindings),
+            _ => noted.or(due),
         }
     }
 }
 
+fn is_leaving(image: &MetadataImage, id: BrokerId) -> bool {
+    matches!(image.node_mark(id), Some(NodeMark::Leaving(_)))
+}
+
 /// Whether the node is leaving, and has no replicas any more. Looks at all partitions if it is leaving.
 pub fn is_emptied(image: &MetadataImage, id: BrokerId) -> bool {
-    matches!(image.node_mark(id), Some(NodeMark::Leaving(_))) && !image.hosts_replicas(id)
+    is_leaving(image, id) && !image.hosts_replicas(id)
+}
+
+/// Whether the controller waits for the broker to check all its strays, also those whose delay is not over.
+pub fn awaits_checks(image: &MetadataImage, id: BrokerId) -> bool {
+    image.stray_check(id) == Some(StrayCheck::HadFindings) || is_emptied(image, id)
+}
+
+/// A sentence for a person who is about to give this broker up.
+pub fn reported_last_copy(image: &MetadataImage, id: BrokerId) -> Option<String> {
+    let has_reported = image.broker(id).is_some() && image.stray_check(id).is_some_and(StrayCheck::may_have_last_copy);
+    has_reported.then(|| {
+        format!(
+            "Broker {id} has reported that it may have the last copy of some records, in a former replica or in truncated/. While it runs, `ottla nodes remove {id} --dry-run` names them"
+        )
+    })
 }
 
 /// For the moment of the command. It must follow the broker's mark.
 pub fn expect_check(image: &MetadataImage, id: BrokerId) -> Option<Record> {
     let is_new = image.is_active(id) && image.stray_check(id).is_none();
-    is_new.then(|| BalanceChange::StrayCheck { id, check: StrayCheck::Due }.into())
+    is_new.then(|| BalanceChange::StrayCheck { id, check: Some(StrayCheck::Due) }.into())
 }
 
-/// Keeps in the metadata what the next active controller must know of a leaving broker that is down by then.
+/// Keeps in the metadata what the next active controller must know of a broker that is down by then.
 pub fn note_checks(image: &MetadataImage, reports: &StrayReports) -> Vec<Record> {
-    let note = |(id, _): (BrokerId, NodeMark)| {
-        let check = reports.check(image, id).filter(|check| image.stray_check(id) != Some(*check))?;
-        Some(Record::from(BalanceChange::StrayCheck { id, check }))
+    let note = |id: BrokerId| {
+        let check = reports.check(image, id);
+        (check != image.stray_check(id)).then(|| Record::from(BalanceChange::StrayCheck { id, check }))
     };
-    image.node_marks().filter(|(_, mark)| *mark != NodeMark::Removed).filter_map(note).collect()
+    image.brokers().filter_map(|broker| note(broker.id)).collect()
 }
 
 /// A broker that runs must have said that it has no last copy. One that is down cannot, and may never return. So only
@@ -118,7 +151,7 @@ pub fn hold_up(image: &MetadataImage, reports: &StrayReports, id: BrokerId) -> b
     }
 
     match reports.check(image, id) {
-        Some(StrayCheck::HasFindings) => true,
+        Some(StrayCheck::HasFindings | StrayCheck::HadFindings) => true,
         Some(StrayCheck::Due) => !reports.long_down.contains(&id) || image.hold(id).is_some(),
         None => false,
     }
@@ -136,6 +169,8 @@ pub fn obstacles(image: &MetadataImage, reports: &StrayReports) -> Vec<String> {
         sentences.extend(groups.iter().filter_map(|(doubt, ids)| explain(image, broker, *doubt, ids)));
         let saved_in = reports.by_broker.get(&broker).into_iter().flat_map(|report| &report.saved_in);
         sentences.extend(saved_in.map(|folder| explain_saved_records(broker, folder)));
+        let unreadable = reports.by_broker.get(&broker).into_iter().flat_map(|report| &report.unreadable);
+        sentences.extend(unreadable.map(|(folder, error)| explain_unreadable(broker, folder, error)));
         if groups.keys().all(|doubt| doubt.awaits_check()) && !image.is_active(broker) && is_emptied(image, broker) {
             sentences.push(explain_absence(image, broker));
         }
@@ -149,9 +184,15 @@ fn explain_saved_records(node: BrokerId, folder: &str) -> String {
     )
 }
 
+fn explain_unreadable(node: BrokerId, folder: &str, error: &str) -> String {
+    format!(
+        "Node {node} is not removed yet, because it cannot read {folder}: {error}. That folder may have records that no replica has. Make it readable, or move it to another disk. To go on without the check, use `ottla nodes remove {node} --lose-records`."
+    )
+}
+
 fn explain_absence(image: &MetadataImage, node: BrokerId) -> String {
     let reason = match image.stray_check(node) {
-        Some(StrayCheck::HasFindings) => {
+        Some(StrayCheck::HasFindings | StrayCheck::HadFindings) => {
             "it has reported that it may have the last copy of some records. Start it to learn which".to_owned()
         }
         _ => format!(

@@ -28,13 +28,21 @@ pub enum NodeMark {
     Removed,
 }
 
-/// How far a leaving broker is with the check of its strays (`decide/strays.rs`). Append only.
+/// What is known of a broker's strays (`decide/strays.rs`). Append only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StrayCheck {
     /// The broker has run during its removal, so it will probably come back if it stops.
     Due,
-    /// It has reported a stray that may be a last copy, and no check has passed since.
+    /// It has reported that it may have a last copy.
     HasFindings,
+    /// It reports that no more, but not all its strays have passed a check since. A restart forgets some findings.
+    HadFindings,
+}
+
+impl StrayCheck {
+    pub fn may_have_last_copy(self) -> bool {
+        matches!(self, Self::HasFindings | Self::HadFindings)
+    }
 }
 
 /// A node's permission to restart, which keeps others from getting one.
@@ -116,10 +124,10 @@ pub enum BalanceChange {
     Member(MemberChange),
     /// The balancer has begun to put a replica on a disk that nobody chose.
     HasMoved,
-    /// It ends with the node's removal, and with a cancellation.
+    /// It ends with the node's removal. Findings outlast a cancellation.
     StrayCheck {
         id: BrokerId,
-        check: StrayCheck,
+        check: Option<StrayCheck>,
     },
 }
 
@@ -155,11 +163,12 @@ impl Balance {
             BalanceChange::Member(change) => self.members.apply(*change),
             BalanceChange::Mark { id, mark } => {
                 set(&mut self.marks, *id, *mark);
-                if !matches!(mark, Some(NodeMark::Leaving(_))) {
+                let is_due = self.stray_checks.get(id) == Some(&StrayCheck::Due);
+                if *mark == Some(NodeMark::Removed) || (mark.is_none() && is_due) {
                     self.stray_checks.remove(id);
                 }
             }
-            BalanceChange::StrayCheck { id, check } => set(&mut self.stray_checks, *id, Some(*check)),
+            BalanceChange::StrayCheck { id, check } => set(&mut self.stray_checks, *id, *check),
             BalanceChange::Hold { id, hold } => set(&mut self.holds, *id, *hold),
             BalanceChange::Factor { topic_id, wanted } => set(&mut self.factors, *topic_id, *wanted),
             BalanceChange::Move { id, running } => set(&mut self.moves, *id, *running),
@@ -197,7 +206,8 @@ impl Balance {
     /// The changes that build this state. Snapshots store them.
     pub(super) fn to_changes(&self) -> Vec<BalanceChange> {
         let marks = self.marks.iter().map(|(id, mark)| BalanceChange::Mark { id: *id, mark: Some(*mark) });
-        let checks = self.stray_checks.iter().map(|(id, check)| BalanceChange::StrayCheck { id: *id, check: *check });
+        let checks =
+            self.stray_checks.iter().map(|(id, check)| BalanceChange::StrayCheck { id: *id, check: Some(*check) });
         let holds = self.holds.iter().map(|(id, hold)| BalanceChange::Hold { id: *id, hold: Some(*hold) });
         let pins = self.pins.iter().map(|id| BalanceChange::Pins {
             topic_id: id.topic_id,
@@ -257,7 +267,7 @@ impl MetadataImage {
         self.balance.marks.iter().map(|(id, mark)| (*id, *mark))
     }
 
-    /// `None` for a leaving broker that has been down since its removal was asked for.
+    /// `None` for a broker without findings that stays, or has been down since its removal was asked for.
     pub fn stray_check(&self, id: BrokerId) -> Option<StrayCheck> {
         self.balance.stray_checks.get(&id).copied()
     }

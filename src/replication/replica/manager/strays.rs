@@ -17,7 +17,7 @@
 //! had a long pause are repeated. A lone leader must also answer just before the deletion.
 //!
 //! A leaving broker also checks the strays that it does not delete yet, because its removal waits until each has another
-//! copy (`strays/removal.rs`).
+//! copy (`strays/removal.rs`). So does a broker that takes back its report of a last copy.
 //!
 //! Callers pass an image that contains everything that was committed before the start, so no partition in use is
 //! touched.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{TIMEOUT, code_and_message, within};
-use crate::cluster::decide::{brokers, last_copies};
+use crate::cluster::decide::{brokers, last_copies, strays};
 use crate::cluster::{ApiError, Decision, MetadataImage};
 use crate::protocol::messages::{KEEP_LAST_COPIES_TAG, UnregisterControllerRequest, UnregisterControllerResponse};
 use crate::types::BrokerId;
@@ -28,14 +28,17 @@ pub async fn broker(
 
 /// Kafka's clients cannot overrule a refusal, so they get Kafka's answer.
 fn decide(image: &MetadataImage, id: BrokerId, keeps_last_copies: bool) -> Decision<Result<(), ApiError>> {
-    let Some(held) = last_copies::held_by(image, id).filter(|_| image.expects_broker(id)) else {
+    let in_replicas = last_copies::held_by(image, id).filter(|_| image.expects_broker(id));
+    let advice = match in_replicas {
+        Some(_) => " Move them with `ottla reassign-partitions` while it runs, or delete their topics.",
+        None => "",
+    };
+    let Some(held) = in_replicas.or_else(|| strays::reported_last_copy(image, id)) else {
         return brokers::unregister(image, id);
     };
 
     if keeps_last_copies {
-        let message = format!(
-            "{held}. Move them with `ottla reassign-partitions` while it runs, or delete their topics. To unregister it anyway, add --force."
-        );
+        let message = format!("{held}.{advice} To unregister it anyway, add --force.");
         return Decision { records: Vec::new(), reply: Err(ApiError::new(ResponseError::PolicyViolation, message)) };
     }
 

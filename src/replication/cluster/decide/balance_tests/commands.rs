@@ -5,7 +5,7 @@ use crate::cluster::ApiError;
 use crate::cluster::controller::drops::{DropCheck, RefusedDrops};
 use crate::cluster::decide::log_ends::LogEnds;
 use crate::cluster::decide::reassignments::{Permissions, Reassignment, alter};
-use crate::cluster::decide::{elections, restarts, strays};
+use crate::cluster::decide::{elections, restarts};
 use crate::cluster::metadata::balance::BALANCE_ENABLE;
 
 const NOTHING: Consent = Consent { fewer_replicas: false, lose_records: false };
@@ -137,10 +137,13 @@ fn a_running_broker_is_removed_only_after_its_own_process_has_reported_no_last_c
     assert_eq!(model.remove(2, NOTHING), "");
     assert!(nodes::complete_removals(&model.image, &model.quorum, &StrayReports::default()).reply.is_empty());
 
-    let broker_epoch = model.image.broker(2).unwrap().epoch - 1;
-    model.strays.insert(2, StrayReport { broker_epoch, ..StrayReport::default() });
-    model.settle();
-    assert_eq!(model.image.node_mark(2), Some(NodeMark::Leaving(NOTHING)));
+    let clean = model.report(2, &[]);
+    let of_earlier_process = StrayReport { broker_epoch: clean.broker_epoch - 1, ..clean.clone() };
+    for outdated in [of_earlier_process, StrayReport { is_emptied: false, ..clean }] {
+        model.strays.insert(2, outdated);
+        model.settle();
+        assert_eq!(model.image.node_mark(2), Some(NodeMark::Leaving(NOTHING)));
+    }
 
     model.strays.clear();
     model.settle();
@@ -152,8 +155,7 @@ fn only_a_finding_holds_up_the_removal_of_a_broker_that_stays_down() {
     for doubt in [Doubt::Unchecked, Doubt::Unanswered, Doubt::LostObject] {
         let mut model = Model::new(1, 2);
         let id = model.assign_topic(1, &[1], GB);
-        let broker_epoch = model.image.broker(2).unwrap().epoch;
-        model.strays.insert(2, StrayReport { broker_epoch, doubts: vec![(id, doubt)], saved_in: Vec::new() });
+        model.strays.insert(2, model.report(2, &[(id, doubt)]));
         assert_eq!(model.remove(2, NOTHING), "");
         model.settle();
         assert_eq!(model.image.node_mark(2), Some(NodeMark::Leaving(NOTHING)));
@@ -172,6 +174,37 @@ fn only_a_finding_holds_up_the_removal_of_a_broker_that_stays_down() {
         assert_eq!(model.remove(2, LOSE), "");
         model.settle();
         assert_eq!(model.image.node_mark(2), Some(NodeMark::Removed));
+    }
+}
+
+#[test]
+fn the_removal_of_a_dead_broker_is_refused_from_a_finding_until_its_strays_have_passed_a_check() {
+    let histories: [(&[Option<Doubt>], bool); 4] = [
+        (&[Some(Doubt::Unchecked), Some(Doubt::Unanswered)], false),
+        (&[Some(Doubt::LostObject)], true),
+        (&[Some(Doubt::LostObject), Some(Doubt::Unchecked)], true),
+        (&[Some(Doubt::LostObject), Some(Doubt::Unchecked), None], false),
+    ];
+    for (doubts, is_refused) in histories {
+        let mut model = Model::new(1, 2);
+        let id = model.assign_topic(1, &[1], GB);
+        for doubt in doubts {
+            let report = model.report(2, doubt.map(|doubt| (id, doubt)).as_slice());
+            model.strays.insert(2, StrayReport { is_emptied: false, ..report });
+            model.settle();
+        }
+
+        // The next controller has only the metadata.
+        model.kill_for_good(2);
+        model.strays.clear();
+        model.command(NodesChange::CancelRemoval { id: 2 });
+        model.image = MetadataImage::from_bytes(&model.image.to_bytes().unwrap()).unwrap();
+        model.settle();
+        assert_eq!(model.remove(2, NOTHING).contains("--lose-records"), is_refused, "{doubts:?}");
+
+        assert_eq!(model.remove(2, LOSE), "");
+        model.settle();
+        assert_eq!((model.image.node_mark(2), model.image.stray_check(2)), (Some(NodeMark::Removed), None));
     }
 }
 
@@ -204,8 +237,7 @@ fn a_removal_waits_for_a_restart_but_not_for_a_broker_that_was_down_before() {
 fn a_stray_of_an_unknown_topic_is_named_by_its_id() {
     let mut model = Model::new(1, 2);
     let id = TopicIdPartition { topic_id: Uuid::from_u128(7), partition: 0 };
-    let broker_epoch = model.image.broker(2).unwrap().epoch;
-    model.strays.insert(2, StrayReport { broker_epoch, doubts: vec![(id, Doubt::Forgotten)], saved_in: Vec::new() });
+    model.strays.insert(2, model.report(2, &[(id, Doubt::Forgotten)]));
     assert_eq!(model.remove(2, NOTHING), "");
 
     let said = strays::obstacles(&model.image, &model.facts().strays).concat();

@@ -1,7 +1,7 @@
-//! Which strays of a leaving broker may be a last copy. Its removal waits for them (`cluster/decide/strays.rs`).
+//! Which strays of this broker may be a last copy. Its removal waits for them (`cluster/decide/strays.rs`).
 
 use super::{Found, ReplicaManager, accounts_for, is_offline};
-use crate::cluster::decide::strays::{Doubt, is_emptied};
+use crate::cluster::decide::strays::{Doubt, awaits_checks};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::store::PartitionRow;
 use crate::types::TopicIdPartition;
@@ -36,9 +36,9 @@ impl ReplicaManager {
         }
     }
 
-    /// A removal does not wait for the delay of a stray, only for its checks. These count until it ends or is cancelled.
+    /// A removal does not wait for the delay of a stray, only for its checks. These count while the controller waits.
     pub(super) async fn check_for_removal(&self, image: &MetadataImage, is_checked: impl Fn(&Found) -> bool) {
-        if !is_emptied(image, self.options.broker_id) {
+        if !awaits_checks(image, self.options.broker_id) {
             let mut all = self.found.write();
             all.values_mut().filter_map(|found| found.stray.as_mut()).for_each(|stray| stray.has_other_copy = None);
             return;
