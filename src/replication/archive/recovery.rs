@@ -528,3 +528,69 @@ async fn append(partition: &Partition, batches: &Bytes, leader_epoch: LeaderEpoc
     partition.log().write_queued();
     Ok(written.done().await?)
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+    use std::pin::pin;
+
+    use super::*;
+    use crate::bucket::segment::Link;
+    use crate::cluster::metadata::record::Record;
+    use crate::cluster::quorum::quorum_world::Quorum;
+    use crate::replica::leaders::{LeaderConnection, LeaderError, LeaderFuture, Leaders};
+    use crate::sim::lone_broker::LoneBroker;
+    use crate::types::BrokerId;
+
+    struct Nobody;
+
+    impl Leaders for Nobody {
+        fn connect(&self, _: BrokerId) -> LeaderFuture<'_, Box<dyn LeaderConnection>> {
+            Box::pin(async { Err(LeaderError::Unregistered) })
+        }
+
+        fn call(&self, _: BrokerId, _: DescribeClusterRequest) -> LeaderFuture<'_, DescribeClusterResponse> {
+            Box::pin(async { Err(LeaderError::Unregistered) })
+        }
+    }
+
+    fn archive_to(end_offset: i64) -> Arc<Archive> {
+        let segment = Segment { end_offset, ..Segment::default() };
+        let newest = Link { segment, previous: None };
+        let chain = Chain { oldest: segment, newest, end_epoch: Some(0), ..Chain::default() };
+        Arc::new(Archive { number: 1, start_offset: 0, chain: Some(chain) })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_is_deposed_before_its_turn_skips_the_archive_only_if_it_waits_for_that() {
+        let quorum = Quorum::start(1).await;
+        for (waits, end_offset) in [(false, 0), (true, 10)] {
+            // With this setting, it needs no bucket to skip.
+            let mut broker = LoneBroker::start(|topic| topic.remote = RemoteStorage::Delete).await;
+            let partition = Arc::clone(&broker.partition);
+            broker.elect(&[2, 1], 1);
+            broker.follow(Record::ArchiveChanged { id: partition.id(), archive: archive_to(10) });
+            broker.elect(&[1, 2], 2);
+            assert_eq!(partition.elected_in(), Some(2));
+
+            let archiver = Arc::new(Archiver {
+                replicas: Arc::clone(&broker.replicas),
+                cluster: quorum.node(1),
+                leaders: Arc::new(Nobody),
+                config: Arc::clone(&broker.config),
+                clock: Arc::clone(&quorum.clock),
+            });
+            // This spawns the partition's task, which runs only at the next `await`.
+            let mut keeping = pin!(keep(&archiver));
+            assert!(keeping.as_mut().now_or_never().is_none());
+
+            broker.elect(&[2, 1], 3);
+            if waits {
+                partition.skip_archive();
+            }
+            sleep(RETRY_AFTER).await;
+            assert_eq!(partition.log().end_offset(), end_offset);
+        }
+    }
+}

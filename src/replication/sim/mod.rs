@@ -3,6 +3,8 @@
 pub mod bucket;
 #[cfg(test)]
 mod compaction;
+#[allow(clippy::expect_used, reason = "only tests use it")]
+pub mod lone_broker;
 #[cfg(test)]
 mod moves;
 pub mod old_bugs;

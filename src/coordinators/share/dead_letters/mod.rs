@@ -465,3 +465,66 @@ impl Post<'_> {
         tracing::error!(share_partition = %self.id, first_offset, last_offset, count, reason, "a share group gives up these records, and its dead letter topic does not have them");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_replication::sim::lone_broker::LoneBroker;
+
+    use super::*;
+    use crate::cluster::quorum::quorum_world::Quorum;
+    use crate::log::append::BatchInfo;
+    use crate::log::fixtures::{build, plain};
+    use crate::metrics::Registry;
+    use crate::peers::link::Links;
+    use crate::security::dial::Dialer;
+    use crate::share::delivery::Cause;
+
+    fn office(quorum: &Quorum, broker: &LoneBroker) -> DeadLetters {
+        let broker_dialer = Arc::new(Dialer::plaintext());
+        let links = Arc::new(Links::new("node".to_owned(), Arc::clone(&broker_dialer)));
+        let quorum_leader = Arc::new(LeaderChannel { cluster: quorum.node(1), links, broker_dialer });
+        DeadLetters {
+            config: Arc::clone(&broker.config),
+            brokers: Brokers::new(&quorum_leader, 1, "PLAINTEXT"),
+            quorum_leader,
+            replicas: Arc::clone(&broker.replicas),
+            memory: Budget::new(1 << 30),
+            clock: Arc::clone(&quorum.clock),
+            metrics: Arc::new(ShareMetrics::new(&Registry::new())),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_record_is_copied_only_in_the_leader_epoch_that_has_rejected_it() {
+        let quorum = Quorum::start(1).await;
+        let mut broker = LoneBroker::start(|_| {}).await;
+        let source = Arc::clone(&broker.partition);
+        let records = build(&plain(&[1]));
+        let info = BatchInfo::new(0, &BatchView::parse(&records).unwrap().header, None);
+        let (_, written) = source.append(records, &[info], AppendOrigin::Client, Acks::All, -1, None).unwrap();
+        written.done().await.unwrap();
+
+        let office = office(&quorum, &broker);
+        let id = SharePartitionId { group_id: "group".into(), topic_id: source.id().topic_id, partition: 0 };
+        let mut post = Post {
+            office: &office,
+            origin: Origin { topic: "topic", partition: 0, group_id: "group" },
+            id: &id,
+            route: Route { topic: None, copies: true },
+            max_batch_bytes: 1 << 20,
+            batch: BatchBuilder::default(),
+            descriptions: None,
+            held: None,
+            closed: None,
+        };
+        let letters = Letters { first_offset: 0, last_offset: 0, deliveries: 1, cause: Cause::Rejected };
+        post.put_copies(&source, 0, &letters).await.unwrap();
+        assert_eq!(post.held.take(), Some((0, 0, 1)));
+
+        // It leads again, but another leader may have replaced the record in between.
+        broker.elect(&[1], 2);
+        let copied = post.put_copies(&source, 0, &letters).await;
+        assert!(matches!(copied, Err(ReplicaError::FencedLeaderEpoch { got: 0, current: 2 })), "{copied:?}");
+        assert_eq!(post.held, None);
+    }
+}
