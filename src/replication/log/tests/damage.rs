@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashSet};
 use super::transactions::{copy, end, produce};
 use super::*;
 use crate::log::patch::PATCH_RUNS;
-use crate::log::repair::remove_damaged;
+use crate::log::repair::{remove_damaged, restore_commit_markers};
 use crate::log::transactions::removed;
 use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::empty_batch;
@@ -99,6 +99,27 @@ async fn an_open_transaction_without_its_first_batch_can_still_be_aborted() {
         assert_eq!(visible(log).await, [0].into());
         assert_eq!(log.last_stable_offset(log.end_offset()), Ok(log.end_offset()));
     }
+}
+
+#[tokio::test]
+async fn a_commit_marker_is_not_restored_during_a_truncation() {
+    let Fixture { log, store, .. } = fixture();
+    produce(&log, 7, 0, 0);
+    let marker = end(&log, 7, 1, true);
+    (0..2).for_each(|_| append_plain(&log));
+    let local_id = log.place().local_id;
+    let replaced = store.list_runs(local_id, marker, 1).await.expect("runs");
+    assert_eq!(store.replace(Replacement { local_id, replaced, runs: Vec::new(), state: Vec::new() }).await, Ok(true));
+
+    store.hold();
+    let truncated = log.truncate(marker + 2);
+    assert_eq!(restore_commit_markers(&log, 0, &[]).await, Err(LogError::Truncating(id())));
+    assert!(!store.run_starts().contains(&marker));
+
+    store.release();
+    truncated.await.expect("truncated");
+    assert_eq!(restore_commit_markers(&log, 0, &[]).await, Ok(true));
+    assert!(store.run_starts().contains(&marker));
 }
 
 /// Adds to `log` what `source` has, and returns whether nothing is missing then.

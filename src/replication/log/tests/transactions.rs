@@ -231,3 +231,28 @@ async fn a_backfilled_transaction_is_found_behind_one_that_was_aborted_within_it
     backfill.finish(&Budget::new(1 << 30)).await.expect("finished");
     assert_eq!((aborted.len(), follower.aborted_in_read(0, 2)), (1, Ok(aborted)));
 }
+
+#[tokio::test]
+async fn a_backfill_brings_back_no_abort_whose_marker_is_truncated_meanwhile() {
+    let leader = fixture().log;
+    assert_eq!((produce(&leader, 7, 0, 0), produce(&leader, 7, 0, 2), end(&leader, 7, 1, false)), (0, 2, 4));
+    append_plain(&leader);
+    let prefix = leader.read(&first_batch_from(&leader, 0)).await.expect("records").pieces.concat();
+
+    for (cut, finished, aborts) in [(4, Err(LogError::Truncating(id())), 0), (5, Ok(()), 1)] {
+        let Fixture { log, store, .. } = fixture();
+        log.start_over_at(2).await.expect("started over");
+        copy(&leader, &log).await;
+        let mut backfill = Backfill::begin(&log, 0).await.expect("a copy").expect("nothing else runs");
+        backfill.append(&prefix.clone().into(), &aborted(&leader)).await.expect("appended");
+
+        // The next write comes when the backfill has found its markers.
+        let truncated = Arc::clone(&log);
+        store.after_next_submit(move || {
+            drop(truncated.truncate(cut));
+            settle(&*truncated.place().store);
+        });
+        assert_eq!(backfill.finish(&Budget::new(1 << 30)).await, finished);
+        assert_eq!((log.end_offset(), aborted(&log).len()), (cut, aborts));
+    }
+}
