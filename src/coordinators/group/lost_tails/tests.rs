@@ -3,13 +3,14 @@
 use kafka_protocol::ResponseError::{CoordinatorLoadInProgress, UnknownMemberId};
 
 use super::*;
-use crate::coordinator::log::AppendError;
+use crate::coordinator::log::{AppendError, TransactionEnd};
 use crate::coordinator::memory_log::Fault;
 use crate::coordinator::records::Producer;
 use crate::group::classic::JoinReply;
 use crate::group::config::GroupConfig;
 use crate::group::consumer::partitions::Partitions;
 use crate::group::simulation::{GROUP, MemberSim, World, commit_request};
+use crate::protocol::end_marker::EndMarker;
 
 /// Versions of OffsetCommit. Both send a leader epoch.
 const OLD: i16 = 7;
@@ -93,6 +94,28 @@ async fn a_group_that_commits_in_transactions_is_neither_held_nor_fenced() {
     let pending = world.coordinator.read(world.partition(), |shard| shard.all_pending_offsets()).await.unwrap();
     assert!(!pending[0].2.needs_fencing);
     assert_eq!(world.heartbeat(&member).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_does_not_get_the_offset_of_a_transaction_that_ends_during_its_check() {
+    let mut world = World::new(GroupConfig::default()).await;
+    world.coordinator.commit_offsets(commit_request(GROUP, "", -1, 3)).await.unwrap();
+    let request = commit_request(GROUP, "", -1, 10);
+    let producer = Producer { id: 7, epoch: 0 };
+    world.coordinator.commit_transactional_offsets(producer, request, async || Ok(())).await.unwrap();
+    world.topics(|topics| topics.lose_tail("topic"));
+
+    // The shard gets the check, then the marker, and then the fetch itself.
+    let marker = EndMarker { producer_id: 7, producer_epoch: 0, coordinator_epoch: 0, committed: true };
+    let end = TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false };
+    let (fetched, ended) = tokio::join!(
+        world.coordinator.fetch_offsets(GROUP, FetchRequest::from_outside(None, true)),
+        world.coordinator.end_transaction(world.partition(), end),
+    );
+    assert_eq!((fetched, ended), (Err(CoordinatorLoadInProgress), Ok(())));
+
+    correct(&world).await.unwrap();
+    assert_eq!(world.committed().await, 5);
 }
 
 #[tokio::test(start_paused = true)]
