@@ -1,11 +1,13 @@
 //! What images ask for, on log directories that refuse it for a while.
 
 use arc_swap::ArcSwap;
+use futures_util::FutureExt;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, FetchRequest, FetchResponse};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -438,6 +440,37 @@ async fn a_stray_loses_its_mark_if_the_next_start_has_the_right_metadata() {
         let mark = rows::read(&*world.stores[0], local_id).unwrap().number(rows::STRAY_SINCE);
         assert_eq!(mark.is_some(), is_stray);
     }
+}
+
+#[tokio::test]
+async fn a_replica_that_comes_back_while_it_is_set_aside_keeps_no_mark() {
+    let mut world = World::new(1);
+    let partition = with_a_record(&mut world).await;
+    let topic_id = partition.id().topic_id;
+    let local_id = partition.log().place().local_id;
+    let assigned = |epoch, replicas: &[BrokerId]| {
+        let state = PartitionState::new(replicas.iter().copied().collect(), [2].into_iter().collect()).unwrap();
+        let state = PartitionState { leader_epoch: epoch, partition_epoch: epoch, ..state };
+        Record::PartitionChanged { topic_id, partition: 0, state }
+    };
+    world.miss(&[assigned(1, &[2])]);
+    world.restart().await;
+
+    // The mark waits in the queue, so the next image does not see it.
+    world.stores[0].hold();
+    let replicas = Arc::clone(&world.replicas);
+    let image = world.image.clone();
+    let mut setting_aside = pin!(replicas.set_strays_aside(&image, 0));
+    assert!(setting_aside.as_mut().now_or_never().is_none());
+    let followed = world.begin_to_follow(&[assigned(2, &[2, BROKER])]);
+    world.stores[0].release();
+    followed.await;
+    setting_aside.await.unwrap();
+
+    assert!(replicas.partition(topic_id, 0).is_some());
+    submit_and_wait(&replicas.stores()[0], vec![Write::Barrier]).await.unwrap();
+    let marks = rows::read(&*world.stores[0], local_id).unwrap();
+    assert_eq!([rows::STRAY_SINCE, rows::STRAY_KEPT].map(|key| marks.number(key)), [None, None]);
 }
 
 #[tokio::test]
