@@ -2,7 +2,8 @@
 
 import contextlib
 import threading
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 
 from confluent_kafka import KafkaError, Message, Producer
 from load import flush, read_all
@@ -11,6 +12,10 @@ from nodes import Cluster, Node, eventually, pause, resume, tool
 from old_copies import reassign
 from replication import until_in_sync
 from returned_replicas import move
+from wire.connection import Connection
+
+# The controller logs it every three seconds.
+ELECTION_WAITS = "an election waits until the in-sync replicas have"
 
 
 class Writer:
@@ -57,17 +62,41 @@ def describe(node: Node) -> str:
     return tool("topics", "--describe", "--topic", "records", node=node)
 
 
+def begin_move(controller: Node, replicas: list[int]) -> None:
+    """The tool would wait for a replica that hangs, and refuse one that is down."""
+    topics = [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "Replicas": replicas}]}]
+    with contextlib.closing(Connection(controller.bootstrap, "test")) as connection:
+        connection.send("AlterPartitionReassignments", 0, {"TimeoutMs": 30_000, "Topics": topics})
+        connection.receive("AlterPartitionReassignments", 0, 60)
+
+
 @contextlib.contextmanager
-def lagging(follower: Node, writer: Writer, hang_s: float = 1) -> Iterator[None]:
-    """The follower stays in sync, but lacks the newest records until `hang_s` after the block has begun."""
-    pause(follower)
-    writer.write(50, padding_bytes=100_000)
-    wake = threading.Timer(hang_s, resume, [follower])
-    wake.start()
+def resumed_when(node: Node, condition: Callable[[], bool]) -> Iterator[None]:
+    """The paused node goes on once `condition` holds, or when the block ends."""
+    has_ended = threading.Event()
+
+    def wake() -> None:
+        try:
+            eventually("it may go on", lambda: has_ended.is_set() or condition())
+        finally:
+            resume(node)
+
+    thread = threading.Thread(target=wake)
+    thread.start()
     try:
         yield
     finally:
-        wake.join()
+        has_ended.set()
+        thread.join()
+
+
+@contextlib.contextmanager
+def lagging(follower: Node, writer: Writer, controller: Node, warnings: int = 1) -> Iterator[None]:
+    """The follower stays in sync, but lacks the newest records until the controller has warned that an election waits."""
+    pause(follower)
+    writer.write(50, padding_bytes=100_000)
+    with resumed_when(follower, lambda: controller.log.count(ELECTION_WAITS) >= warnings):
+        yield
 
 
 def test_an_only_replica_moves_under_load_and_keeps_all_records() -> None:
@@ -104,7 +133,7 @@ def test_preferred_elections_under_load_keep_all_records() -> None:
         writer.write(10)
 
         move(controller, [3, 2])
-        with lagging(cluster.nodes[3], writer):
+        with lagging(cluster.nodes[3], writer, controller):
             tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=controller)
 
         with writer.writing():
@@ -115,7 +144,7 @@ def test_preferred_elections_under_load_keep_all_records() -> None:
         writer.check(controller)
 
 
-def elect_a_follower_that_hangs(hang_s: float, replicas: str, min_in_sync: int) -> None:
+def elect_a_follower_that_hangs(warnings: int, replicas: str, min_in_sync: int) -> None:
     """Broker 2 leads, and 3 follows. Broker 4 is away."""
     settings = {"auto.leader.rebalance.enable": "false", "broker.session.timeout.ms": 120_000}
     with Cluster(voters=1, outside=3, settings=settings) as cluster:
@@ -127,7 +156,7 @@ def elect_a_follower_that_hangs(hang_s: float, replicas: str, min_in_sync: int) 
         writer = Writer(controller)
         writer.write(10)
 
-        with lagging(follower, writer, hang_s):
+        with lagging(follower, writer, controller, warnings):
             tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=controller)
 
         assert "\tLeader: 3\t" in describe(controller)
@@ -137,11 +166,11 @@ def elect_a_follower_that_hangs(hang_s: float, replicas: str, min_in_sync: int) 
 
 
 def test_an_election_waits_for_as_long_as_the_successor_hangs() -> None:
-    elect_a_follower_that_hangs(5, "2:3", min_in_sync=1)
+    elect_a_follower_that_hangs(warnings=2, replicas="2:3", min_in_sync=1)
 
 
 def test_an_election_with_too_few_replicas_in_sync_keeps_all_records() -> None:
-    elect_a_follower_that_hangs(1, "2:3:4", min_in_sync=3)
+    elect_a_follower_that_hangs(warnings=1, replicas="2:3:4", min_in_sync=3)
 
 
 def test_a_leader_that_is_unregistered_while_it_runs_keeps_all_records() -> None:
@@ -151,7 +180,7 @@ def test_a_leader_that_is_unregistered_while_it_runs_keeps_all_records() -> None
         writer = Writer(controller)
         writer.write(10)
 
-        with lagging(follower, writer):
+        with lagging(follower, writer, controller):
             tool("cluster", "unregister", "--id", leader.node_id, node=controller)
 
         writer.check(controller)
@@ -301,9 +330,17 @@ def test_a_leader_with_a_full_disk_waits_for_a_successor_that_hangs() -> None:
         writer.write(200, padding_bytes=100_000)
         tool(*its_configs, "--add-config", f"ottla.disk.budget.bytes={16 << 20}", node=leader)
         eventually("its disk is full", lambda: "low on space" in leader.log)
+
+        def has_had_time_to_leave() -> bool:
+            has_refused = "error=KafkaStorageError" in leader.log
+            if has_refused:
+                # No event shows that it stays.
+                time.sleep(4)
+            return has_refused
+
         # Its refusal makes the leader want to leave. The producer repeats it until the successor takes it.
-        threading.Timer(4, resume, [follower]).start()
-        writer.write(1)
+        with resumed_when(follower, has_had_time_to_leave):
+            writer.write(1)
 
         assert "\tLeader: 3\t" in describe(controller)
         writer.check(controller)
@@ -316,9 +353,12 @@ def test_a_move_to_a_follower_that_lags_keeps_all_records() -> None:
         writer = Writer(controller)
         writer.write(10)
 
-        with lagging(follower, writer):
-            move(controller, [3])
+        pause(follower)
+        writer.write(50, padding_bytes=100_000)
+        begin_move(controller, [3])
+        resume(follower)
 
+        eventually("it has moved", lambda: "\tReplicas: 3\t" in describe(controller))
         writer.check(controller)
 
 
