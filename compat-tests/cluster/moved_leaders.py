@@ -8,10 +8,11 @@ from collections.abc import Callable, Iterator
 from confluent_kafka import KafkaError, Message, Producer
 from load import flush, read_all
 from losses import create
-from nodes import Cluster, Node, eventually, pause, resume, tool
+from nodes import Cluster, Node, eventually, free_ports, pause, resume, tool
 from old_copies import reassign
 from replication import until_in_sync
 from returned_replicas import move
+from status_pages import page
 from wire.connection import Connection
 
 # The controller logs it every three seconds.
@@ -189,7 +190,9 @@ def test_a_leader_that_is_unregistered_while_it_runs_keeps_all_records() -> None
 @contextlib.contextmanager
 def leader_ahead_of_an_eligible_replica() -> Iterator[tuple[Cluster, Writer]]:
     """Broker 3 is stopped and eligible. Only broker 2 has the ten records."""
-    with Cluster(voters=1, outside=2) as cluster:
+    cluster = Cluster(voters=1, outside=2)
+    cluster.nodes[1].settings["metrics.address"] = f"127.0.0.1:{free_ports(1)[0]}"
+    with cluster:
         controller, _, follower = cluster.nodes.values()
         create(controller, "records", "2:3", "--config", "min.insync.replicas=2")
         assert follower.stop() == 0
@@ -223,6 +226,27 @@ def test_a_leader_that_stops_alone_keeps_its_partition_from_an_eligible_replica(
         cluster.restart(leader)
         until_in_sync(cluster, 2, "records")
         writer.check(controller)
+
+
+def test_the_log_and_why_name_the_broker_that_a_partition_waits_for() -> None:
+    with leader_ahead_of_an_eligible_replica() as (cluster, _):
+        controller, leader, follower = cluster.nodes.values()
+        sentence = "partition records-0 has no leader without broker 2"
+
+        def findings() -> list[dict[str, str]]:
+            return [finding for finding in page(controller, "/why")["node"] if finding["what"] == "waits_for_leader"]
+
+        assert leader.stop() == 0
+        cluster.restart(follower)
+        (finding,), _ = eventually("/why explains it", findings, 30)
+        assert sentence in finding["sentence"], finding
+        assert "start broker 2" in finding["advice"] and "--election-type unclean" in finding["advice"], finding
+        eventually("the log explains it", lambda: sentence in controller.log, 30)
+
+        cluster.restart(leader)
+        until_in_sync(cluster, 2, "records")
+        assert not findings()
+        assert controller.log.count(sentence) == 1
 
 
 def test_a_leader_that_stops_after_the_controller_keeps_its_partition_too() -> None:

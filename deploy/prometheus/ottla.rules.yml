@@ -70,7 +70,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions have no leader"
-          description: "Clients can neither write nor read them until an in-sync replica is back."
+          description: "Clients can neither write nor read them until a broker with all their records is back. If other replicas run, `ottla why` names that broker."
 
       - alert: OttlaUnderReplicated
         expr: kafka_server_replicamanager_underreplicatedpartitions > 0

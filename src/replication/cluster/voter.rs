@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use super::controller::balance::{Balancer, ElectionConfig};
 use super::controller::drains::Drains;
+use super::controller::leaderless;
 use super::controller::observations::Observations;
 use super::controller::orphans::Orphans;
 use super::controller::propose::{Proposals, Proposer};
@@ -233,6 +234,7 @@ impl Voter {
             drains: drains.clone(),
         };
         tasks.spawn(balancer.run());
+        tasks.spawn(leaderless::log_waits(publisher.clone(), proposals.clone()));
         let formation = watch::Sender::new(Formation::Waits("its start".to_owned()));
         let elsewhere = Arc::new(Elsewhere::default());
         if is_alone && !is_begun && !founding.listens {

@@ -33,6 +33,7 @@ use crate::api::Broker;
 use crate::api::request::connections::Closed;
 use crate::api::request::context::{Connection, api_name};
 use crate::api::request::producer_churn;
+use crate::cluster::controller::leaderless;
 use crate::net::limits::{Blocked, BlockedBy, ConnectionLimits};
 use crate::replica::clock_jumps;
 use crate::store::Health;
@@ -255,6 +256,8 @@ fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
         limits.iter().flat_map(|limits| limits.blocked()).map(blocked_connections).collect();
     findings.extend(balancing::findings(broker));
     findings.extend(restore::finding(&broker.cluster.image()));
+    let waits = leaderless::waits(&broker.cluster.image());
+    findings.extend(waits.iter().map(|wait| Finding::new("waits_for_leader", wait.sentence(), wait.advice())));
     for store in broker.replicas.stores() {
         let path = store.path().display();
         match store.health() {

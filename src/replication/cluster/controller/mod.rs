@@ -4,6 +4,7 @@ pub(super) mod balance;
 pub mod config_rules;
 pub(super) mod drains;
 pub mod drops;
+pub mod leaderless;
 pub(super) mod observations;
 pub(super) mod orphans;
 pub(super) mod pace;
