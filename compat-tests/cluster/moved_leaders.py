@@ -401,3 +401,22 @@ def test_a_move_keeps_the_records_behind_a_high_watermark_that_stands_still() ->
 
         eventually("it has moved", lambda: "\tReplicas: 2\t" in describe(old))
         writer.check(new)
+
+
+def test_a_move_after_an_unclean_election_ends_when_the_old_replica_has_saved_its_records() -> None:
+    with Cluster(voters=1, outside=2, settings={"min.insync.replicas": 1}) as cluster:
+        controller, old, new = cluster.nodes.values()
+        create(controller, "records", "2")
+        Writer(controller).write(10)
+        assert new.stop() == 0
+        begin_move(controller, [3])
+        assert old.stop() == 0
+        cluster.restart(new)
+
+        tool("leader-election", "--election-type", "unclean", "--topic", "records", "--partition", 0, node=controller)
+        Writer(controller).write(1)
+        assert "\tLeader: 3\tReplicas: 3,2\t" in describe(controller), describe(controller)
+
+        cluster.restart(old)
+        eventually("it has moved", lambda: "\tReplicas: 3\t" in describe(controller))
+        assert "saved committed records before truncating them" in old.log
