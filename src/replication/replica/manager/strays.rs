@@ -535,7 +535,12 @@ impl ReplicaManager {
             return false;
         }
 
-        self.change_stray(id, |stray| stray.has_other_copy = Some(has_other_copy));
+        self.change_stray(id, |stray| {
+            stray.has_other_copy = Some(has_other_copy);
+            // A check also passes without a new answer, for example if the leader has got a follower.
+            stray.checks.has_last_copy &= !has_other_copy;
+            stray.checks.is_leader_damaged &= !has_other_copy;
+        });
         has_other_copy
     }
 

@@ -1,6 +1,6 @@
 //! Which strays of this broker may be a last copy. Its removal waits for them (`cluster/decide/strays.rs`).
 
-use super::{Found, ReplicaManager, accounts_for, is_offline};
+use super::{Found, ReplicaManager, Stray, accounts_for, is_offline};
 use crate::cluster::decide::strays::{Doubt, awaits_checks};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::store::PartitionRow;
@@ -36,15 +36,23 @@ impl ReplicaManager {
         }
     }
 
+    /// Afterwards each stray must pass a check again.
+    pub fn forget_stray_checks(&self) {
+        let mut all = self.found.write();
+        all.values_mut().filter_map(|found| found.stray.as_mut()).for_each(|stray| stray.has_other_copy = None);
+    }
+
     /// A removal does not wait for the delay of a stray, only for its checks. These count while the controller waits.
+    /// A check that has found a fault is repeated at all times, so that a repair ends the finding.
     pub(super) async fn check_for_removal(&self, image: &MetadataImage, is_checked: impl Fn(&Found) -> bool) {
-        if !awaits_checks(image, self.options.broker_id) {
-            let mut all = self.found.write();
-            all.values_mut().filter_map(|found| found.stray.as_mut()).for_each(|stray| stray.has_other_copy = None);
-            return;
+        let is_awaited = awaits_checks(image, self.options.broker_id);
+        if !is_awaited {
+            self.forget_stray_checks();
         }
 
-        for found in self.strays().iter().filter(|found| !is_checked(found)) {
+        let has_found_fault = |stray: Stray| stray.checks.has_last_copy || stray.checks.is_leader_damaged;
+        let is_wanted = |found: &Found| is_awaited || found.stray.is_some_and(has_found_fault);
+        for found in self.strays().iter().filter(|found| is_wanted(found) && !is_checked(found)) {
             let can_pass = matches!(
                 self.doubt(image, found),
                 Some(Doubt::Unchecked | Doubt::Unanswered | Doubt::LostObject | Doubt::DamagedLeader)
@@ -52,6 +60,37 @@ impl ReplicaManager {
             if can_pass && !self.may_get_back(image, &found.row.id) {
                 self.check(image, found).await;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::tests::{World, with_a_record};
+    use super::Doubt;
+    use crate::cluster::metadata::record::{PartitionState, Record};
+
+    #[tokio::test]
+    async fn a_repair_ends_a_finding_on_a_broker_that_is_not_leaving() {
+        for doubt in [Doubt::LostObject, Doubt::DamagedLeader] {
+            let mut world = World::new(1);
+            let id = with_a_record(&mut world).await.id();
+            let state = PartitionState::new([2].into_iter().collect(), [2].into_iter().collect()).unwrap();
+            let state = PartitionState { leader_epoch: 1, partition_epoch: 1, ..state };
+            world.miss(&[Record::PartitionChanged { topic_id: id.topic_id, partition: 0, state }]);
+            world.restart().await;
+            world.replicas.set_strays_aside(&world.image, 0).await.unwrap();
+
+            world.replicas.change_checks(&id, |checks| {
+                checks.has_last_copy = doubt == Doubt::LostObject;
+                checks.is_leader_damaged = doubt == Doubt::DamagedLeader;
+            });
+            assert_eq!(world.replicas.doubted_strays(&world.image), [(id, doubt)]);
+
+            assert_eq!(world.replicas.remove_strays(&world.image, 0, i64::MAX).await, Ok(0));
+            assert_eq!(world.replicas.doubted_strays(&world.image), []);
+            world.replicas.forget_stray_checks();
+            assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::Unchecked)]);
         }
     }
 }
