@@ -262,6 +262,7 @@ fn apply_broker(image: &mut MetadataImage, record: &Record, delta: &mut Delta) -
         Record::BrokerUnregistered { id, epoch } => {
             registered(image, *id, *epoch)?;
             image.brokers.remove(id);
+            image.balance.forget_stray_check(*id);
             *id
         }
         _ => return Err("not a record about brokers".to_owned()),

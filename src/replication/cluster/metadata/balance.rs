@@ -193,6 +193,11 @@ impl Balance {
         self.provisional.remove(topic_id);
     }
 
+    /// The next broker with this id may have other disks.
+    pub(super) fn forget_stray_check(&mut self, id: BrokerId) {
+        self.stray_checks.remove(&id);
+    }
+
     pub(super) fn forget_topic(&mut self, topic: &Topic) {
         self.factors.remove(&topic.id);
         self.provisional.remove(&topic.id);
