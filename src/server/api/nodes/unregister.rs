@@ -33,10 +33,13 @@ fn decide(image: &MetadataImage, id: BrokerId, keeps_last_copies: bool) -> Decis
         Some(_) => " Move them with `ottla reassign-partitions` while it runs, or delete their topics.",
         None => "",
     };
-    let Some(held) = in_replicas.or_else(|| strays::reported_last_copy(image, id)) else {
+    // `--force` overrules all reasons, so people must see them all.
+    let reasons: Vec<String> = strays::reported_last_copy(image, id).into_iter().chain(in_replicas).collect();
+    if reasons.is_empty() {
         return brokers::unregister(image, id);
-    };
+    }
 
+    let held = reasons.join(". ");
     if keeps_last_copies {
         let message = format!("{held}.{advice} To unregister it anyway, add --force.");
         return Decision { records: Vec::new(), reply: Err(ApiError::new(ResponseError::PolicyViolation, message)) };
