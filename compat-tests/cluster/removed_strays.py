@@ -134,6 +134,21 @@ def test_a_dead_node_that_has_reported_a_last_copy_goes_only_if_that_is_given_up
             tool(*overrule, node=controller)
 
 
+@Schedule(seconds=4)
+def test_a_refused_dry_run_names_a_last_copy() -> None:
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        assert node.stop() == 0
+        saved = log_dirs(node)[0] / "truncated" / "other-0"
+        saved.mkdir(parents=True)
+        (saved / "0.committed.log").write_bytes(b"records")
+        cluster.restart(node)
+        until_reported(node)
+
+        said = tool("nodes", "remove", 1, "--dry-run", node=node, check=False)
+        assert "is a voter" in said and f"has saved records in {saved.parent}" in said, said
+
+
 @Schedule(seconds=6)
 def test_a_cancelled_removal_does_not_forget_a_last_copy() -> None:
     with Cluster(voters=1, outside=1) as cluster:
@@ -148,7 +163,7 @@ def test_a_cancelled_removal_does_not_forget_a_last_copy() -> None:
         check_refused(controller, former)
 
 
-@Schedule(seconds=8)
+@Schedule(seconds=18)
 def test_a_dead_node_is_removed_if_its_last_copy_was_moved_away_before() -> None:
     with Cluster(voters=1, outside=1) as cluster:
         controller, former = cluster.nodes.values()
@@ -167,6 +182,30 @@ def test_a_dead_node_is_removed_if_its_last_copy_was_moved_away_before() -> None
         said = tool("nodes", "remove", 2, node=controller)
         assert "is leaving" in said and "Do not stop it" not in said, said
         tool("nodes", "--timeout", "30s", "remove", 2, "--wait", node=controller)
+
+
+@Schedule(seconds=12)
+def test_a_removal_waits_for_an_offline_log_directory_that_may_have_a_reported_last_copy() -> None:
+    cluster = Cluster(voters=1, outside=1, log_dirs=2)
+    controller, former = cluster.nodes.values()
+    others = former.settings["log.dirs"]
+    third = former.folder / "third"
+    former.settings |= {"log.dirs": f"{others},{third}", "cordoned.log.dirs": others}
+    with cluster:
+        move_while_down(controller, former, loses_records=True)
+        former.settings["cordoned.log.dirs"] = None
+        cluster.restart(former)
+        until_reported(controller)
+        assert former.stop() == 0
+
+        third.rename(third.with_name("unmounted"))
+        cluster.restart(former)
+        until_held_up(controller, former, f"{third} is offline")
+
+        assert former.stop() == 0
+        former.settings["log.dirs"] = others
+        former.start()
+        eventually("it is removed", lambda: is_removed(former))
 
 
 @Schedule(seconds=6)

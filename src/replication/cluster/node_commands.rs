@@ -107,6 +107,10 @@ impl Cluster {
             false => trial.reply,
         };
         preview.warnings.extend(policy_warning(&image, config, &change));
+        if !preview.refusals.is_empty() {
+            let reports = voter.observations.lock().stray_reports(&image);
+            preview.warnings.extend(nodes::last_copies(&image, &reports, &change));
+        }
         if dry_run || !preview.refusals.is_empty() {
             return Ok(preview);
         }

@@ -1,6 +1,8 @@
 //! Tells the active controller how full this broker is, and how large its replicas are. The planner needs both.
 //! It also tells whether it may have a last copy, because a removal depends on that (`cluster/decide/strays.rs`).
 
+mod last_copies;
+
 use arc_swap::ArcSwap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,15 +10,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-use super::{Partition, ReplicaManager, truncated};
+use super::{Partition, ReplicaManager};
+use crate::cluster::Cluster;
 use crate::cluster::decide::plan::{FULL_PERCENT, Usage};
-use crate::cluster::decide::strays::{self, StrayReport};
-use crate::cluster::{Cluster, MetadataImage};
+use crate::cluster::decide::strays;
 use crate::config::BrokerConfig;
 use crate::protocol::nodes::DiskUse;
-use crate::store::{Health, TRUNCATED};
-use crate::types::BrokerId;
-use crate::types::blocking::may_block;
+use crate::store::Health;
+use last_copies::Searches;
 
 /// While replicas move, people watch the progress.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,6 +32,7 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
     let began = Instant::now();
     let mut reported_at = began;
     let mut reported_in = None;
+    let mut searches = Searches::default();
     loop {
         sleep(BUSY_INTERVAL).await;
 
@@ -57,7 +59,7 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
             // Until then, the replicas that have just left may not be strays yet.
             cluster.wait_published(image.offset()).await;
         }
-        usage.strays = may_block(|| stray_report(&replicas, &image, cluster.node_id(), is_emptied));
+        usage.strays = searches.report(&replicas, &image, cluster.node_id(), is_emptied).await;
         match cluster.report_usage(usage).await {
             Ok(()) => {
                 reported_at = Instant::now();
@@ -66,34 +68,6 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
             Err(error) => debug!(%error, "cannot tell the controller how full the disks are"),
         }
     }
-}
-
-/// Blocks.
-fn stray_report(
-    replicas: &ReplicaManager,
-    image: &MetadataImage,
-    id: BrokerId,
-    is_emptied: bool,
-) -> Option<StrayReport> {
-    let broker_epoch = image.broker(id)?.epoch;
-    let doubts = replicas.doubted_strays(image);
-    if doubts.iter().any(|(_, doubt)| doubt.awaits_check()) && strays::awaits_checks(image, id) {
-        replicas.check_strays_soon();
-    }
-
-    let mut report = StrayReport { broker_epoch, is_emptied, doubts, ..StrayReport::default() };
-    let mut has_seen_all = replicas.stores().iter().all(|store| store.offline().is_none());
-    for folder in replicas.stores().iter().map(|store| store.path().join(TRUNCATED)) {
-        match truncated::has_kept_files(&folder) {
-            Ok(false) => {}
-            Ok(true) => report.saved_in.push(folder.display().to_string()),
-            Err(error) if is_emptied => report.unreadable.push((folder.display().to_string(), error.to_string())),
-            Err(_) => has_seen_all = false,
-        }
-    }
-
-    // A disk that fails must not end an earlier finding. It is none either: people remove nodes for that reason.
-    (is_emptied || has_seen_all || report.has_findings()).then_some(report)
 }
 
 /// What a disk must keep of a replica. The rest is in the bucket, and can be evicted.

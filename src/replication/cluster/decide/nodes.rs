@@ -113,6 +113,17 @@ pub fn preview(image: &MetadataImage, facts: &Facts, decision: Decision<Verdict>
     verdict
 }
 
+/// The possible last copies on the nodes that a change would remove. For a refusal, which has no plan to name them.
+pub fn last_copies(image: &MetadataImage, reports: &StrayReports, change: &NodesChange) -> Vec<String> {
+    let would_leave = |broker: &BrokerId| match change {
+        NodesChange::Remove { id, .. } => broker == id,
+        NodesChange::Resize { nodes, .. } => broker > nodes,
+        _ => false,
+    };
+    let brokers = reports.by_broker.keys().copied().filter(would_leave);
+    brokers.flat_map(|broker| strays::explain_report(image, reports, broker)).collect()
+}
+
 fn find_topic<'a>(image: &'a MetadataImage, name: &str) -> Refusable<&'a Topic> {
     let topic = image.topic(name).map(|topic| &**topic);
     topic.ok_or_else(|| format!("There is no topic {name}. `ottla topics --list` lists the topics."))

@@ -54,6 +54,8 @@ pub struct StrayReport {
     pub saved_in: Vec<String>,
     /// The folders for such records that it cannot read, each with the error.
     pub unreadable: Vec<(String, String)>,
+    /// The log directories that it could not open. They are no finding, but an earlier one may be in them.
+    pub offline: Vec<String>,
 }
 
 impl StrayReport {
@@ -80,8 +82,14 @@ impl StrayReports {
 
     /// Whether the broker has said that it has no replicas and no last copy.
     fn has_passed(&self, image: &MetadataImage, id: BrokerId) -> bool {
-        self.current(image, id)
-            .is_some_and(|report| report.is_emptied && report.doubts.is_empty() && !report.has_findings())
+        let is_clean = |report: &StrayReport| report.is_emptied && report.doubts.is_empty() && !report.has_findings();
+        self.current(image, id).is_some_and(is_clean) && self.hiding_places(image, id).is_empty()
+    }
+
+    /// The offline log directories of a broker that has reported a possible last copy before.
+    fn hiding_places(&self, image: &MetadataImage, id: BrokerId) -> &[String] {
+        let is_noted = image.stray_check(id).is_some_and(StrayCheck::may_have_last_copy);
+        self.current(image, id).filter(|_| is_noted).map_or(&[], |report| &report.offline)
     }
 
     /// Newer than the one in the metadata.
@@ -93,6 +101,7 @@ impl StrayReports {
         let noted = image.stray_check(id);
         let due = (is_leaving(image, id) && image.is_active(id)).then_some(StrayCheck::Due);
         match self.current(image, id) {
+            Some(_) if !self.hiding_places(image, id).is_empty() => noted,
             Some(report) if report.doubts.is_empty() => due,
             Some(_) if noted.is_some_and(StrayCheck::may_have_last_copy) => Some(StrayCheck::HadFindings),
             _ => noted.or(due),
@@ -100,7 +109,7 @@ impl StrayReports {
     }
 }
 
-fn is_leaving(image: &MetadataImage, id: BrokerId) -> bool {
+pub fn is_leaving(image: &MetadataImage, id: BrokerId) -> bool {
     matches!(image.node_mark(id), Some(NodeMark::Leaving(_)))
 }
 
@@ -161,21 +170,36 @@ pub fn hold_up(image: &MetadataImage, reports: &StrayReports, id: BrokerId) -> b
 pub fn obstacles(image: &MetadataImage, reports: &StrayReports) -> Vec<String> {
     let mut sentences = Vec::new();
     for (broker, _) in image.node_marks().filter(|(broker, _)| hold_up(image, reports, *broker)) {
-        let mut groups: BTreeMap<Doubt, Vec<TopicIdPartition>> = BTreeMap::new();
-        for (id, doubt) in reports.by_broker.get(&broker).into_iter().flat_map(|report| &report.doubts) {
-            groups.entry(*doubt).or_default().push(*id);
-        }
+        sentences.extend(explain_report(image, reports, broker));
 
-        sentences.extend(groups.iter().filter_map(|(doubt, ids)| explain(image, broker, *doubt, ids)));
-        let saved_in = reports.by_broker.get(&broker).into_iter().flat_map(|report| &report.saved_in);
-        sentences.extend(saved_in.map(|folder| explain_saved_records(broker, folder)));
-        let unreadable = reports.by_broker.get(&broker).into_iter().flat_map(|report| &report.unreadable);
-        sentences.extend(unreadable.map(|(folder, error)| explain_unreadable(broker, folder, error)));
-        if groups.keys().all(|doubt| doubt.awaits_check()) && !image.is_active(broker) && is_emptied(image, broker) {
+        let mut doubts = reports.by_broker.get(&broker).into_iter().flat_map(|report| &report.doubts);
+        if doubts.all(|(_, doubt)| doubt.awaits_check()) && !image.is_active(broker) && is_emptied(image, broker) {
             sentences.push(explain_absence(image, broker));
         }
     }
     sentences
+}
+
+/// A sentence for each reason why this broker's report would hold its removal up.
+pub fn explain_report(image: &MetadataImage, reports: &StrayReports, broker: BrokerId) -> Vec<String> {
+    let Some(report) = reports.by_broker.get(&broker) else { return Vec::new() };
+    let mut groups: BTreeMap<Doubt, Vec<TopicIdPartition>> = BTreeMap::new();
+    for (id, doubt) in &report.doubts {
+        groups.entry(*doubt).or_default().push(*id);
+    }
+
+    let mut sentences = Vec::new();
+    sentences.extend(groups.iter().filter_map(|(doubt, ids)| explain(image, broker, *doubt, ids)));
+    sentences.extend(report.saved_in.iter().map(|folder| explain_saved_records(broker, folder)));
+    sentences.extend(report.unreadable.iter().map(|(folder, error)| explain_unreadable(broker, folder, error)));
+    sentences.extend(reports.hiding_places(image, broker).iter().map(|log_dir| explain_offline(broker, log_dir)));
+    sentences
+}
+
+fn explain_offline(node: BrokerId, log_dir: &str) -> String {
+    format!(
+        "Node {node} is not removed yet, because it has reported that it may have the last copy of some records, and its log directory {log_dir} is offline. Repair the disk and restart the node. If the disk is lost, take it out of log.dirs and restart the node, or use `ottla nodes remove {node} --lose-records`."
+    )
 }
 
 fn explain_saved_records(node: BrokerId, folder: &str) -> String {

@@ -209,6 +209,51 @@ fn the_removal_of_a_dead_broker_is_refused_from_a_finding_until_its_strays_have_
 }
 
 #[test]
+fn an_offline_log_directory_holds_a_removal_up_only_after_a_finding() {
+    for doubt in [Doubt::Unchecked, Doubt::MissedRewind] {
+        let mut model = Model::new(1, 2);
+        let id = model.assign_topic(1, &[1], GB);
+        model.strays.insert(2, model.report(2, &[(id, doubt)]));
+        model.settle();
+
+        model.strays.insert(2, StrayReport { offline: vec!["/disk2".to_owned()], ..model.report(2, &[]) });
+        assert_eq!(model.remove(2, NOTHING), "");
+        model.settle();
+        assert_eq!(model.image.node_mark(2) == Some(NodeMark::Removed), doubt.awaits_check());
+        let said = strays::obstacles(&model.image, &model.facts().strays).concat();
+        assert_eq!(said.contains("/disk2 is offline"), !doubt.awaits_check(), "{said}");
+
+        model.strays.clear();
+        model.settle();
+        assert_eq!(model.image.node_mark(2), Some(NodeMark::Removed));
+    }
+}
+
+#[test]
+fn a_refused_removal_can_name_the_last_copies_of_its_nodes() {
+    let mut model = Model::new(1, 2);
+    let id = model.assign_topic(1, &[1], GB);
+    model.strays.insert(2, model.report(2, &[(id, Doubt::MissedRewind)]));
+
+    let names_it =
+        |change| nodes::last_copies(&model.image, &model.facts().strays, &change).concat().contains("of t0 ");
+    assert_eq!([1, 2].map(|id| names_it(NodesChange::Remove { id, consent: NOTHING })), [false, true]);
+    assert_eq!([1, 2].map(|nodes| names_it(NodesChange::Resize { nodes, consent: NOTHING })), [true, false]);
+}
+
+#[test]
+fn a_new_broker_does_not_inherit_the_finding_of_an_unregistered_one() {
+    let mut model = Model::new(1, 2);
+    let id = model.assign_topic(1, &[1], GB);
+    model.strays.insert(2, model.report(2, &[(id, Doubt::MissedRewind)]));
+    model.settle();
+    assert!(strays::reported_last_copy(&model.image, 2).is_some());
+
+    model.apply(&brokers::unregister(&model.image, 2).records);
+    assert_eq!(model.image.stray_check(2), None);
+}
+
+#[test]
 fn a_removal_waits_for_a_restart_but_not_for_a_broker_that_was_down_before() {
     let mut model = Model::new(1, 3);
     model.stop(3);
