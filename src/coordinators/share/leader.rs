@@ -562,7 +562,8 @@ impl ShareLeaders {
                 let letters = if leads { led.delivery.lock().letters(&limits) } else { Vec::new() };
                 if !letters.is_empty() {
                     if leaders.dead_letters.write(&led.id, &led.partition, led.leader_epoch, &letters).await.is_ok() {
-                        led = leaders.known(&led.id).unwrap_or(led);
+                        // In another leader epoch, other records can have these offsets.
+                        led = leaders.known(&led.id).filter(|now| now.leader_epoch == led.leader_epoch).unwrap_or(led);
                         leaders.archive(&led, &letters).await;
                     }
                     continue;

@@ -327,7 +327,12 @@ impl Post<'_> {
                 Copied::NeedsMemory(next) => (at, opened_bytes) = (next, DECOMPRESSED_BATCH_MAX_BYTES),
             }
         }
-        self.put_each(letters, at, letters.last_offset).await;
+
+        if at <= letters.last_offset {
+            // They may only be missing because this log was truncated.
+            source.check_leader(leader_epoch)?;
+            self.put_each(letters, at, letters.last_offset).await;
+        }
         Ok(())
     }
 
