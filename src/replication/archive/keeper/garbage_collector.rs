@@ -144,8 +144,9 @@ impl Round<'_> {
         let committed = std::mem::take(&mut self.committed);
         let mut judged =
             judge(&keeper.bucket, &image, bases.generation(), std::mem::take(&mut self.batch), &committed).await;
-        let objects = if keeper.is_claimed() { 0 } else { judged.keep_foreign() };
-        if objects > 0 {
+        // A claim may have come meanwhile. It leaves people time to salvage these objects.
+        let objects = if keeper.is_claimed() && keeper.may_delete() { 0 } else { judged.keep_foreign() };
+        if objects > 0 && !keeper.is_claimed() {
             warn!(
                 objects,
                 "the bucket has records that this cluster has never had, so it may run on a snapshot of its disks. They stay. If the original is gone for good, `ottla bucket claim` deletes them"

@@ -456,6 +456,30 @@ async fn a_snapshot_that_passes_for_its_original_keeps_the_newer_records_until_a
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_claim_during_a_sweep_leaves_time_to_salvage_foreign_objects() {
+    let (bucket, node, _) = with_segments(0).await;
+    let foreign = node.upload_block(batch_with(1)).await.oldest.key(ID);
+    let own = node.upload_block(batch_with(2)).await;
+    node.change(0, ArchiveChange::Commit(Box::new(own))).await;
+    rest().await;
+
+    // The sweep has the right to delete, and waits for a footer.
+    node.objects.set_faults(Faults { longest_delay_ms: 1000, ..Faults::default() });
+    node.keeper.term.lock().swept_at = None;
+    let before = node.objects.requests();
+    while node.objects.requests().gets == before.gets {
+        sleep(Duration::from_millis(1)).await;
+    }
+    node.objects.set_faults(Faults::default());
+
+    node.keeper.claim().await.unwrap();
+    sleep(2 * INTERVAL).await;
+    assert!(bucket.keys().contains(&foreign));
+    rest().await;
+    assert!(!bucket.keys().contains(&foreign));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_claim_names_forgotten_partitions_also_if_they_were_added_again() {
     let (bucket, node, _) = with_segments(2).await;
     assert_eq!(node.keeper.preview_claim().await.unwrap().at_risk_count, 0);
