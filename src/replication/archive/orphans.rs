@@ -32,8 +32,8 @@ const NEAREST_ANCESTORS: usize = 64;
 pub(super) struct Orphans {
     /// The latest uploads first.
     pub usable: Vec<Segment>,
-    /// Those that may be repeated uploads of segments that no footer names any more. Each by its [`Segment::random`].
-    pub possible_duplicates: BTreeSet<u64>,
+    /// Those that a paused garbage collector may be about to delete. Each by its [`Segment::random`].
+    pub maybe_freed: BTreeSet<u64>,
     /// Those that only today's evidence keeps out. A new chain or a claim may remove that evidence.
     refused: Vec<Segment>,
     /// Those that disagree with each other. A person can end that by moving the wrong ones away.
@@ -107,6 +107,8 @@ pub(super) struct Search<'a> {
     pub bucket: &'a Bucket,
     pub id: TopicIdPartition,
     pub chain: Option<Chain>,
+    /// That of the archive's next upload.
+    pub number: u64,
     pub inventory: &'a Inventory,
     pub offsets: Range<i64>,
     /// A person vouches for the objects that are left. Those that disagree with other copies still stay out.
@@ -135,8 +137,9 @@ impl Search<'_> {
         self.guard_reserved_holes(&mut orphans, &awaited);
         let (beaten, tied) = self.compare_with_each_other(&orphans).await?;
 
-        let possible_duplicates = self.possible_duplicates(&orphans, &holes);
-        let mut found = Orphans { awaited, possible_duplicates, ..Orphans::default() };
+        let mut maybe_freed = self.possible_duplicates(&orphans, &holes);
+        maybe_freed.extend(self.of_ended_chain(&orphans));
+        let mut found = Orphans { awaited, maybe_freed, ..Orphans::default() };
         for orphan in orphans.iter().filter(|orphan| orphan.has_same_epochs) {
             let segment = orphan.segment;
             let is_refused = !orphan.is_candidate() || beaten.contains(&segment.random);
@@ -163,6 +166,18 @@ impl Search<'_> {
         Ok(found)
     }
 
+    /// Not those of a compacted log. If the rebuild fails after it has copied the first of them, that copy would pass for
+    /// a later upload, and [`Self::refuse_outdated`] would refuse the others.
+    fn of_ended_chain(&self, orphans: &[Orphan]) -> Vec<u64> {
+        if self.chain.is_some() || self.was_compacted {
+            return Vec::new();
+        }
+        let segments = orphans.iter().map(|orphan| orphan.segment);
+        segments.filter(|segment| segment.number < self.number).map(|segment| segment.random).collect()
+    }
+
+    /// Those that may be repeated uploads of segments that no footer names any more.
+    ///
     /// An upload follows only committed segments, and those of its own number. So an orphan that no later upload follows
     /// may never have been in the chain. The garbage collector frees such a one only for segments with all its offsets.
     fn possible_duplicates(&self, orphans: &[Orphan], holes: &[Segment]) -> BTreeSet<u64> {

@@ -124,6 +124,7 @@ impl Rebuild<'_> {
             bucket: self.bucket,
             id,
             chain: self.archive.chain,
+            number: self.archive.number,
             inventory,
             offsets,
             is_vouched_for: is_vouched_for(self.archiver, self.partition),
@@ -291,7 +292,7 @@ impl Rebuild<'_> {
                 segment.random = orphans.reservation(&segment.offsets()).unwrap_or(NOT_RESERVED);
             }
             let is_linked = segments.len() + LINKED_SEGMENTS >= entries.len();
-            let may_be_deleted = entry.was_duplicate || orphans.possible_duplicates.contains(&segment.random);
+            let may_be_deleted = entry.was_duplicate || orphans.maybe_freed.contains(&segment.random);
             if !entry.is_lost && (is_linked || may_be_deleted) {
                 segment = self.relink(segment, &segments).await?;
             }
