@@ -20,8 +20,6 @@ from runner import PROCESSORS, Schedule
 
 SECONDS = int(os.environ.get("OTTLA_TEST_SECONDS") or (200 if os.environ.get("OTTLA_TEST_LONG") else 0))
 PARTITIONS = 3
-# A broker logs this if followers lag and no controller answers. Its stop then counts as a failure (docs/cluster.md).
-UNNOTED_STOP = "no controller has noted it"
 
 
 class Controller(Node):
@@ -80,10 +78,13 @@ def stop_all_and_start_the_leader_last(cluster: Cluster) -> None:
     *voters, leader, follower = cluster.nodes.values()
     write_on_the_leader_alone(leader, follower)
 
-    # The active controller goes last: a stop that ends the quorum during an election can go unnoted.
+    # The active controller goes first, and the next one during the election.
     active = active_controller(leader)
-    for node in [*sorted(voters, key=lambda node: node.node_id == active), leader]:
-        assert node.stop() == 0
+    for node in sorted(voters, key=lambda node: node.node_id != active):
+        node.process.terminate()
+        time.sleep(0.05)
+    assert [node.process.wait(timeout=60) for node in voters] == [0] * len(voters)
+    assert leader.stop() == 0
 
     for node in [*voters, follower]:
         node.start()
@@ -186,14 +187,11 @@ class Topic:
             producer.produce(self.name, f"{value}-{partition}", partition=partition)
         load.flush(producer)
 
-    def check(self, writer: load.Writer, has_a_stop_failed: bool) -> None:
+    def check(self, writer: load.Writer) -> None:
         self.commit()
         log = load.read_all(self.bootstrap, self.name, PARTITIONS, "")
-        may_be_lost = set(writer.acked) - set(log) if has_a_stop_failed and self.acks == "1" else set()
-        if may_be_lost:
-            print(f"  {self.name} has lost {len(may_be_lost)} records in a stop that no controller has noted")
         self.sent |= writer.sent
-        self.acked += [ack for ack in writer.acked if ack not in may_be_lost]
+        self.acked += writer.acked
 
         found = anomalies(self.acked, self.sent, [], {self.name: log}, once=self.acks == "all")
         assert not found, f"{len(found)} anomalies:\n" + "\n".join(found[:20])
@@ -224,7 +222,6 @@ def restart_under_load(cluster: Cluster, chance: random.Random) -> None:
     rounds = 0
     while time.monotonic() < end:
         rounds += 1
-        unnoted = unnoted_stops(brokers)
         writers = {topic: topic.start_writer(f"round{rounds}") for topic in topics}
         until("all topics take writes", lambda: all(len(writer.acked) > 50 for writer in writers.values()))
 
@@ -234,13 +231,9 @@ def restart_under_load(cluster: Cluster, chance: random.Random) -> None:
 
         for topic, writer in writers.items():
             writer.stop()
-            topic.check(writer, has_a_stop_failed=unnoted_stops(brokers) > unnoted)
+            topic.check(writer)
         tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=brokers[0], check=False)
-    print(f"  {len(cluster.nodes)} nodes: {rounds} restarts, {sum(len(topic.acked) for topic in topics)} records, {unnoted_stops(brokers)} unnoted stops")
-
-
-def unnoted_stops(brokers: list[Node]) -> int:
-    return sum(node.log.count(UNNOTED_STOP) for node in brokers)
+    print(f"  {len(cluster.nodes)} nodes: {rounds} restarts, {sum(len(topic.acked) for topic in topics)} records")
 
 
 if SECONDS:

@@ -575,9 +575,10 @@ impl Node {
         let mut serving = broker.cluster.image();
         broker.transactions.note_settled_before_stop().await;
         if broker.config().controlled_shutdown_enable {
+            let began = tokio::time::Instant::now();
             crate::replica::draining::before_stop(&broker.replicas, &broker.cluster).await;
             serving = broker.cluster.image();
-            broker.cluster.leave().await;
+            broker.cluster.leave(began).await;
         }
         server.stop(DRAIN_BOUND).await;
         broker.groups.shutdown();

@@ -485,8 +485,9 @@ impl World {
         if let Some(process) = process {
             self.note(format!("{id} is stopped"));
             process.life.go_on();
+            let began = tokio::time::Instant::now();
             draining::before_stop(&process.replicas, &process.cluster).await;
-            process.cluster.leave().await;
+            process.cluster.leave(began).await;
             drop(process);
             self.kill(id).await;
         }

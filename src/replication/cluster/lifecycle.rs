@@ -53,6 +53,9 @@ const FAREWELL: Duration = Duration::from_millis(500);
 /// How long a broker that stops waits until others lead its partitions.
 const LONGEST_FAREWELL: Duration = Duration::from_secs(10);
 
+/// Docker kills after ten seconds.
+const ANNOUNCED_WITHIN: Duration = Duration::from_secs(9);
+
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// What a running broker does before it registers again. After an error, it tries again with its next heartbeat.
@@ -418,34 +421,26 @@ impl Cluster {
     }
 
     /// Gives up what this broker leads, so that others lead it before this process ends. Alone, there is nobody to give it to.
-    pub async fn leave(&self) {
+    /// `stop_began` limits the last step, so that a container is not killed before its logs are closed.
+    pub async fn leave(&self, stop_began: Instant) {
         self.leaves.store(true, Ordering::Relaxed);
-        if self.leave_partitions().await {
-            self.announce_stop_of_voter().await;
-        }
+        self.leave_partitions().await;
+        self.announce_stop_of_voter(stop_began + ANNOUNCED_WITHIN).await;
     }
 
-    /// Returns false if the quorum does not answer.
-    async fn leave_partitions(&self) -> bool {
+    async fn leave_partitions(&self) {
         let image = self.image();
-        let Some(own) = image.broker(self.node_id).filter(|_| image.brokers().count() > 1) else { return true };
+        let Some(own) = image.broker(self.node_id).filter(|_| image.brokers().count() > 1) else { return };
         let deadline = Instant::now() + LONGEST_FAREWELL;
         loop {
             match timeout(FAREWELL, self.beat(own.epoch, true)).await {
-                Ok(Ok(true)) => return true,
+                Ok(Ok(true)) => return,
                 Ok(Ok(false)) if Instant::now() < deadline => sleep(PAUSE).await,
                 Ok(Ok(false)) => {
-                    tracing::warn!("this broker leaves before all others know who leads its partitions now");
-                    return true;
+                    return tracing::warn!("this broker leaves before all others know who leads its partitions now");
                 }
-                Ok(Err(error)) => {
-                    tracing::warn!(%error, "this broker leaves without the quorum's knowing");
-                    return false;
-                }
-                Err(_) => {
-                    tracing::warn!("this broker leaves without the quorum's knowing: no answer in time");
-                    return false;
-                }
+                Ok(Err(error)) => return tracing::warn!(%error, "this broker leaves without the quorum's knowing"),
+                Err(_) => return tracing::warn!("this broker leaves without the quorum's knowing: no answer in time"),
             }
         }
     }

@@ -245,7 +245,7 @@ async fn a_broker_that_leaves_hands_over_what_it_leads_before_it_stops() {
         assert_eq!(create_topics(&leader, vec![topic(&name, 9).with_replication_factor(3)]).await, Ok(vec![0]));
         assert!(leaders(&leader.image(), &name).contains(&leaving));
         let began = Instant::now();
-        quorum.node(leaving).leave().await;
+        quorum.node(leaving).leave(began).await;
         let took = began.elapsed();
         assert!(took < Duration::from_millis(100), "{took:?}");
         let follower = quorum.node(leaving % 3 + 1);
@@ -266,7 +266,7 @@ async fn a_broker_that_leaves_does_not_wait_for_a_quorum_that_is_gone() {
         quorum.down(node).await;
     }
     let began = Instant::now();
-    quorum.node(last).leave().await;
+    quorum.node(last).leave(began).await;
     assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
 }
 

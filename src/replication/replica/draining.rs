@@ -65,7 +65,9 @@ pub async fn before_stop(replicas: &ReplicaManager, cluster: &Cluster) {
 
     let outcome = match disqualify(cluster, &lagging).await {
         true => "they will not lead. A partition without another replica in sync waits for this broker",
-        false => "no controller has noted it. Start this broker before them, or those writes can be lost",
+        false => {
+            "no controller has noted it. Start those brokers only when this one is ready again, or the writes can be lost"
+        }
     };
     warn!(
         partitions = lagging.len(),

@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use uuid::Uuid;
 
 use super::propose::Proposals;
@@ -23,6 +23,10 @@ use crate::types::{BrokerId, TopicIdPartition};
 
 /// How long a voter's stop waits for the leaders. Healthy ones need a few milliseconds.
 const QUORUM_END_PATIENCE: Duration = Duration::from_secs(1);
+
+/// How long it waits in all. The voter that stopped before it may have led the quorum, so an election can come first.
+const VOTER_STOP_PATIENCE: Duration = Duration::from_millis(2500);
+const MAJORITY_CHECK: Duration = Duration::from_millis(50);
 
 /// What becomes of a decision if a leader does not drain in time.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -239,14 +243,24 @@ impl Cluster {
     }
 
     /// Call it when this node has left its partitions, before it stops.
-    pub(in crate::cluster) async fn announce_stop_of_voter(&self) {
-        let is_voter = matches!(self.part(), Part::Voter(_));
-        if !is_voter || self.leader().is_none() || leaders_to_warn(&self.image()).is_empty() {
+    pub(in crate::cluster) async fn announce_stop_of_voter(&self, deadline: Instant) {
+        let Part::Voter(voter) = self.part() else { return };
+        if leaders_to_warn(&self.image()).is_empty() {
             return;
         }
 
         // Without an answer, the quorum has ended already.
-        let _ = timeout(QUORUM_END_PATIENCE * 3 / 2, self.ask_leader(BrokerRequest::VoterStops(self.node_id()))).await;
+        let asked = self.ask_leader(BrokerRequest::VoterStops(self.node_id()));
+        let majority_is_gone = async {
+            while voter.sees_majority() {
+                sleep(MAJORITY_CHECK).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = timeout_at(deadline.min(Instant::now() + VOTER_STOP_PATIENCE), asked) => {}
+            () = majority_is_gone => {}
+        }
     }
 
     /// # Errors

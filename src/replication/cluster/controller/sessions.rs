@@ -90,6 +90,11 @@ impl Sessions {
         self.led.lock().is_some_and(|(_, since)| since.elapsed() > self.timeout)
     }
 
+    /// For how long this node has led the quorum.
+    pub fn term_age(&self) -> Duration {
+        self.led.lock().map_or(Duration::ZERO, |(_, since)| since.elapsed())
+    }
+
     /// How long this process has been there to hear of others.
     pub fn age(&self) -> Duration {
         self.began_at.elapsed()

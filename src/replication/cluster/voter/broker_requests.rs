@@ -5,6 +5,7 @@ use kafka_protocol::error::ResponseError;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 use super::Voter;
 use crate::cluster::controller::drains::Undrained;
@@ -22,6 +23,9 @@ use crate::types::{BrokerId, TopicIdPartition};
 
 /// How often a registration looks whether the other brokers have connected.
 const PULSE_CHECK: Duration = Duration::from_millis(10);
+
+/// So long after a voter without a broker has said that it stops, it has said goodbye.
+const STOP_TAKES: Duration = Duration::from_secs(1);
 
 /// Why a broker leaves the in-sync replicas.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -175,16 +179,27 @@ impl Voter {
         })
     }
 
+    /// The process of a node that runs.
+    fn process_of(&self, id: BrokerId) -> Option<Uuid> {
+        if id == self.node_id() { Some(self.incarnation_id()) } else { self.contacts().process_of(id) }
+    }
+
+    /// Whether enough voters run to elect a leader. One that hangs counts too.
+    pub(in crate::cluster) fn sees_majority(&self) -> bool {
+        let (voters, _) = self.members().membership();
+        voters.iter().filter(|voter| self.process_of(voter.node_id).is_some()).count() * 2 > voters.len()
+    }
+
     fn keeps_majority_without(&self, stopping: BrokerId) -> bool {
         let image = self.image();
         let (voters, _) = self.members().membership();
-        let process_of =
-            |id| if id == self.node_id() { Some(self.incarnation_id()) } else { self.contacts().process_of(id) };
 
-        // A voter whose broker is not active may have told an earlier leader that it stops.
-        let ids =
-            voters.iter().map(|voter| voter.node_id).filter(|id| image.broker(*id).is_none_or(|one| one.is_active()));
-        let running = ids.filter_map(|id| Some((id, process_of(id)?))).collect();
+        // A voter may have told an earlier leader that it stops. Only one with a broker shows that. Of three voters, the
+        // earlier leader has announced the end itself then.
+        let knows_all_stops = voters.len() <= 3 || self.sessions.term_age() >= STOP_TAKES;
+        let stays = |id: &BrokerId| image.broker(*id).map_or(knows_all_stops, |broker| broker.is_active());
+        let ids = voters.iter().map(|voter| voter.node_id).filter(stays);
+        let running = ids.filter_map(|id| Some((id, self.process_of(id)?))).collect();
         self.drains.keeps_majority_without(stopping, &running, voters.len())
     }
 
