@@ -40,6 +40,13 @@ groups:
           summary: "A log directory of {{ $labels.instance }} is read-only"
           description: "A write or a sync failed. Clients can still read records. /healthz names the directory and the error. Fix the cause, then restart the broker."
 
+      - alert: OttlaDamagedRecords
+        expr: increase(ottla_scrub_damaged_runs_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The scrub has found damaged records in {{ $labels.log_dir }} of {{ $labels.instance }}"
+          description: "Check the disk. The broker's log names the partitions, and says whether they have another copy."
+
       - alert: OttlaDiskFull
         expr: ottla_store_writable == 0 and on (instance) kafka_log_logmanager_offlinelogdirectorycount == 0
         labels: {severity: critical}

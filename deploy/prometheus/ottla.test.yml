@@ -269,3 +269,21 @@ tests:
             exp_annotations:
               summary: "Another cluster has written to the bucket of a"
               description: "It may be a copied machine or an old backup. Nothing is deleted in the bucket until `ottla bucket claim`. /why says more."
+
+  - name: damage that the scrub has found is reported for a day
+    interval: 1h
+    input_series:
+      - series: ottla_scrub_damaged_runs_total{instance="a", log_dir="/one"}
+        values: 0 0 1x30
+      - series: ottla_scrub_damaged_runs_total{instance="a", log_dir="/two"}
+        values: 0x32
+    alert_rule_test:
+      - eval_time: 20h
+        alertname: OttlaDamagedRecords
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, log_dir: /one}
+            exp_annotations:
+              summary: "The scrub has found damaged records in /one of a"
+              description: "Check the disk. The broker's log names the partitions, and says whether they have another copy."
+      - eval_time: 30h
+        alertname: OttlaDamagedRecords

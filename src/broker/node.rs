@@ -34,6 +34,7 @@ mod quorum_note;
 pub mod rehearsal;
 mod retention_note;
 mod rewinds;
+mod scrubber;
 #[cfg(test)]
 mod share_tests;
 mod signals;

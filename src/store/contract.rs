@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::types::piece::Piece;
 use crate::{
     AdoptedLog, BoxFuture, Condition, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, Replacement,
-    Reserve, Retention, Run, RunInfo, Select, Space, StateKind, StoreError, Write, WrittenEnd,
+    Reserve, Retention, Run, RunInfo, ScrubCursor, ScrubStep, Select, Space, StateKind, StoreError, Write, WrittenEnd,
 };
 
 /// One log directory, for those who own it. `disk::DiskStore` and `MemoryStore` of the tests pass the same conformance
@@ -226,6 +226,12 @@ pub trait StoreAdmin: StoreStatus {
     /// The partitions with records in files that are missing or too short, each with the error for the first such run.
     fn find_missing(&self) -> BoxFuture<Result<Vec<(LocalId, StoreError)>, StoreError>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Reads the next few MiB of records from the device, past the page cache, and compares their checksums. A pass from
+    /// [`ScrubCursor::START`] on meets each run that stays in its place meanwhile. A cursor stays valid after a restart.
+    fn scrub(&self, _from: ScrubCursor) -> BoxFuture<Result<ScrubStep, StoreError>> {
+        Box::pin(async { Ok(ScrubStep::default()) })
     }
 
     /// Has everything that is written so far synced in the background. Other writes do not wait for it.

@@ -542,6 +542,11 @@ impl StoreAdmin for DiskStore {
         self.pool.run(move || shared.reader.find_missing())
     }
 
+    fn scrub(&self, from: super::ScrubCursor) -> BoxFuture<Result<super::ScrubStep, StoreError>> {
+        let shared = self.shared.clone();
+        self.pool.run(move || Ok(super::read::scrub::step(&shared.reader, &shared.timers.reads, from)))
+    }
+
     fn sync_soon(&self) {
         self.shared.sync_soon();
     }

@@ -258,6 +258,9 @@ broker_fields! {
     restore_without_nodes: Vec<String> = "ottla.restore.without.nodes";
     retention_trust_clock: bool = "ottla.retention.trust.clock";
     stray_delete_delay_ms: i64 = "ottla.stray.delete.delay.ms";
+    /// Negative: never.
+    disk_scrub_interval_ms: i64 = "ottla.disk.scrub.interval.ms";
+    disk_scrub_bytes_per_second: i64 = "ottla.disk.scrub.bytes.per.second";
     disk_stall_timeout_ms: i64 = "ottla.disk.stall.timeout.ms";
     console_connect_truststore: Option<String> = "ottla.console.connect.truststore.location";
     console_connect_urls: Vec<String> = "ottla.console.connect.urls";

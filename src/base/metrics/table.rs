@@ -593,6 +593,10 @@ metrics! {
         "Bytes of records that were written again, to free disk space or by compaction.";
     STORE_USED_BYTES, "ottla_store_used_bytes", Gauge, ["log_dir"], CLOSED,
         "Disk space of all records, including deleted ones that are still on the disk.";
+    SCRUB_READ_BYTES, "ottla_scrub_read_bytes_total", Counter, ["log_dir"], CLOSED,
+        "Bytes that the background scrub has read from a log directory.";
+    SCRUB_DAMAGED_RUNS, "ottla_scrub_damaged_runs_total", Counter, ["log_dir"], CLOSED,
+        "Pieces of logs that the scrub has found damaged on the disk, whether they were mended or not. Each pass counts those again that remain.";
     LOG_DROPPED_OFFSETS, "ottla_log_dropped_offsets_total", Counter, ["reason"], CLOSED,
         "Offsets of committed records that this broker has dropped from its disks, by reason: delete_records, retention, full_disk, log_start, diverged, tiering_disabled, evicted or evicted_in_outage.";
     BUCKET_REQUESTS, "ottla_bucket_requests_total", Counter, ["request"], CLOSED,

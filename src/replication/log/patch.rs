@@ -478,10 +478,20 @@ impl Patch {
 
     /// Puts its batches in the place of its runs. Returns false, and changes nothing, if the log has changed there.
     /// Nobody may compact or move the log meanwhile.
-    pub async fn apply(mut self, log: &PartitionLog) -> Result<bool, LogError> {
+    pub async fn apply(self, log: &PartitionLog) -> Result<bool, LogError> {
         if self.damage.is_none() && self.added_bytes == 0 && !self.has_new_markers && !self.has_dropped {
             return Ok(true);
         }
+        let is_mended = self.added_bytes > 0;
+        self.replace_runs(log, is_mended).await
+    }
+
+    /// As [`Self::apply`], for runs that only the page cache has intact.
+    pub async fn rewrite(self, log: &PartitionLog) -> Result<bool, LogError> {
+        self.replace_runs(log, true).await
+    }
+
+    async fn replace_runs(mut self, log: &PartitionLog, is_mended: bool) -> Result<bool, LogError> {
         self.take_overlapped_runs(log).await?;
         self.put_abort_markers(log)?;
         // A stand-in may lie within the offsets of a real batch, so a run should not end there.
@@ -495,7 +505,7 @@ impl Patch {
         // Old values may have come back. They must go again before their tombstones do.
         let is_dirty_again = self.added_bytes > 0 && self.offsets.start < log.clean_end()?;
         let mut state = if is_dirty_again { log.clean_end_rows(None)? } else { Vec::new() };
-        if self.added_bytes > 0 {
+        if is_mended {
             state.push(StateRow { kind: StateKind::Partition, key: MENDED.into(), value: Some(Bytes::new()) });
         }
         state.extend(self.lost_batches_row(log)?);

@@ -22,6 +22,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// A leader leaves once in this time. If the disks of all replicas are full, the leader would change with each write otherwise.
 const ONCE_IN: Duration = Duration::from_secs(60);
 
+/// Usually the mender needs less, and then a leader stays.
+const MENDED_WITHIN: Duration = Duration::from_secs(1);
+
 pub(super) async fn keep(replicator: &Replicator) {
     let pending = &replicator.replicas.pending_changes.leave;
     let mut left: HashMap<TopicIdPartition, Instant> = HashMap::new();
@@ -96,6 +99,27 @@ pub(super) async fn confess(replicator: &Replicator) {
                 sleep(PAUSE).await;
             }
         }
+    }
+}
+
+/// As [`confess`], for damage that the followers have passed. So a leader can wait until they have all its writes.
+pub(super) async fn confess_scrubbed(replicator: &Replicator) {
+    let (replicas, pending) = (&replicator.replicas, &replicator.replicas.pending_changes);
+    let is_damaged =
+        |id: &TopicIdPartition| replicas.partition(id.topic_id, id.partition).is_some_and(|one| !one.is_mended());
+    // These leave even if they are mended meanwhile: a drain lasts for the whole leader epoch.
+    let mut leaving: Vec<TopicIdPartition> = Vec::new();
+
+    loop {
+        if leaving.is_empty() {
+            pending.scrubbed.some().await;
+        }
+        let found = pending.scrubbed.take();
+        sleep(MENDED_WITHIN).await;
+        leaving.extend(found.into_iter().filter(is_damaged));
+
+        let undrained: HashSet<_> = draining::before_leaving(replicator, &leaving).await.into_iter().collect();
+        leaving.extract_if(.., |id| !undrained.contains(id)).for_each(|id| pending.lost.add(id));
     }
 }
 

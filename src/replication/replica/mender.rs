@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
-use super::partition::{LeaderLog, Location, Outcome, Partition, ReplicaError};
+use super::partition::{Damage, LeaderLog, Location, Outcome, Partition, ReplicaError};
 use super::replicator::Replicator;
 use super::rows;
 use crate::cluster::PartitionState;
@@ -224,7 +224,8 @@ impl<'a> Attempt<'a> {
             self.follows_leader = self.compare_with_leader().await?;
         }
         self.is_compacted |= !partition.damage().follows_replicas.is_empty();
-        for mut offsets in partition.damage().awaited.into_iter().chain(partition.take_wanted()) {
+        let Damage { awaited, scrubbed, .. } = partition.damage();
+        for mut offsets in awaited.into_iter().chain(scrubbed).chain(partition.take_wanted()) {
             while !offsets.is_empty() {
                 let Some(next) = self.step(offsets.clone()).await? else { return Ok(()) };
                 offsets.start = next;

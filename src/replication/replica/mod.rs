@@ -33,6 +33,7 @@ pub mod rows;
 pub mod scrub;
 pub mod space;
 pub mod stalls;
+pub mod suspect_runs;
 pub mod throttle;
 pub mod truncated;
 pub mod usage;

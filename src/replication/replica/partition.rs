@@ -28,7 +28,7 @@ mod tombstones;
 mod transactions;
 
 use damage::Gap;
-pub use damage::{Offer, Outcome};
+pub use damage::{Damage, Offer, Outcome};
 pub use replication::{LeaderLog, Location};
 
 use arc_swap::ArcSwap;

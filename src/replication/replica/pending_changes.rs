@@ -21,6 +21,8 @@ pub struct PendingChanges {
     pub give_way: Gathered<TopicIdPartition>,
     /// This broker may have lost some of their records.
     pub lost: Gathered<TopicIdPartition>,
+    /// As `lost`, if the scrub has found committed records damaged. That is not urgent.
+    pub scrubbed: Gathered<TopicIdPartition>,
     /// Some of their records are damaged here ([`super::mender`]).
     pub mend: Gathered<TopicIdPartition>,
     /// Partitions whose reassignment waits until a replica has verified its log.

@@ -49,6 +49,7 @@ impl Replicator {
             in_sync::keep(&replicator),
             leaving::keep(&replicator),
             leaving::confess(&replicator),
+            leaving::confess_scrubbed(&replicator),
             leaving::give_way(&replicator),
             mender::keep(&replicator),
             handover::keep(&replicator),

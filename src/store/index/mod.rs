@@ -372,6 +372,11 @@ impl Index {
         })
     }
 
+    pub(super) fn file(&self, file_id: u64) -> Result<Option<FileValue>, StoreError> {
+        let found = self.db.get_pinned(MetaKey::RecordFile(file_id).encode()).map_err(|error| self.failed(error))?;
+        found.map(|bytes| FileValue::decode(&bytes)).transpose().map_err(|error| self.malformed(error))
+    }
+
     pub(super) fn files(&self) -> Result<Vec<(u64, FileValue)>, StoreError> {
         self.meta_rows(MetaKind::RecordFile, |key, value| match key {
             MetaKey::RecordFile(file_id) => Ok(Some((file_id, FileValue::decode(value)?))),

@@ -13,23 +13,23 @@ use crate::format::record_file::file_name;
 use crate::index::values::RunValue;
 use crate::*;
 
-const RUN_BYTES: usize = 100_000;
-const RUNS: i64 = 30;
+pub(super) const RUN_BYTES: usize = 100_000;
+pub(super) const RUNS: i64 = 30;
 
-fn open(path: &Path) -> DiskStore {
+pub(super) fn open(path: &Path) -> DiskStore {
     let options = StoreOptions { record_file_bytes: 1 << 20, scan_bytes: 0, ..StoreOptions::new(path) };
     DiskStore::open(StoreOptions { free_space_floor_bytes: Some(0), ballast_bytes: Some(0), ..options }).expect("open")
 }
 
 /// A store with one partition in several files.
-fn filled(path: &Path) -> (DiskStore, LocalId) {
+pub(super) fn filled(path: &Path) -> (DiskStore, LocalId) {
     let store = open(path);
     let id = create(&store, 0);
     (0..RUNS).for_each(|offset| write(&store, Write::Append(append_of(id, offset, 1, RUN_BYTES))).expect("append"));
     (store, id)
 }
 
-fn place_of(store: &DiskStore, id: LocalId, offset: usize) -> (PathBuf, RunValue) {
+pub(super) fn place_of(store: &DiskStore, id: LocalId, offset: usize) -> (PathBuf, RunValue) {
     let (_, run) = store.reader().live_runs(id).expect("runs").flatten().nth(offset).expect("a run");
     (store.path().join("records").join(file_name(run.file_id)), run)
 }

@@ -12,6 +12,7 @@ mod parts;
 mod read_ahead;
 mod scan;
 mod scanning;
+pub(crate) mod scrub;
 mod segments;
 mod shape;
 #[cfg(test)]

@@ -54,6 +54,10 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "How much disk space records may use, in all log directories together. ottla.disk.full.policy says what happens when it is full. A topic that uses a bucket loses only its local copies. -1: the whole disk, less a reserve.";
     "ottla.disk.full.policy", String, Null, OneOf(&["refuse", "delete"]), High, ClusterWide, Works:
         "What a full disk or budget does. refuse: producers get an error. delete: the oldest records are deleted, first those that every active group has read. Default: refuse; but delete if ottla.disk.budget.bytes is set (except on a node that has joined by an address), or if a version before 0.3.0 created the cluster. Once several nodes use balancing, or a node is removed, the default is always refuse.";
+    "ottla.disk.scrub.bytes.per.second", Long, Is("4194304"), AtLeast(65_536.0), Low, ClusterWide, Works:
+        "How fast the scrub reads each log directory.";
+    "ottla.disk.scrub.interval.ms", Long, Is("1209600000"), AtLeast(-1.0), Low, ClusterWide, Works:
+        "How often a scrub begins to read all records on the disks, so that damaged ones are mended while they have other copies. A pass that takes longer delays the next one. -1: never.";
     "ottla.disk.stall.timeout.ms", Long, Is("20000"), AtLeast(1000.0), Low, ReadOnly, Works:
         "How long a disk may complete none of the waiting writes or reads. Then other replicas take its partitions over until it answers, and /healthz fails.";
     "ottla.http.host.names", List, Is(""), LIST, Low, ReadOnly, Works:

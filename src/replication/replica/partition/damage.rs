@@ -15,9 +15,10 @@ use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, remove_range};
 use crate::replica::comparison::{COMPARED_OFFSETS, COMPARES};
+use crate::replica::gathered::Gathered;
 use crate::replica::mender::{ASKS_IF_CLEAN, ASKS_IF_COMPACTED, WHOLE_LOG_ONLY};
 use crate::store::StoreError;
-use crate::types::{BrokerId, LeaderEpoch};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 const NONE: i64 = i64::MAX;
 
@@ -38,6 +39,8 @@ pub(super) struct Gap {
 pub struct Damage {
     /// From here on, the log must still be searched for missing records.
     pub unchecked_from: Option<i64>,
+    /// A damaged run that the scrub has found, until the mender has asked for it. The rest of the log needs no search.
+    pub scrubbed: Option<Range<i64>>,
     /// Missing records that a replica may have which has not answered.
     pub awaited: Vec<Range<i64>>,
     /// The parts of `awaited` in which records are missing without an error. Readers wait before them.
@@ -117,12 +120,18 @@ impl Default for Gap {
 
 impl Damage {
     fn gap(&self) -> Option<i64> {
-        self.awaited.iter().chain(&self.lacks_markers).map(|offsets| offsets.start).chain(self.unchecked_from).min()
+        let known = self.awaited.iter().chain(&self.scrubbed).chain(&self.lacks_markers);
+        known.map(|offsets| offsets.start).chain(self.unchecked_from).min()
     }
 
     /// Lost records stop a reader anyway, and the comparison waits for their repair.
     fn uncompared_below(&self) -> i64 {
         self.lacks_tombstones_below.filter(|_| self.awaits_comparison && self.lost.is_empty()).unwrap_or(0)
+    }
+
+    /// Whether the mender is going to look at this offset for the first time.
+    fn is_queued(&self, offset: i64) -> bool {
+        self.unchecked_from.is_some_and(|from| from <= offset) || holds(self.scrubbed.as_slice(), offset)
     }
 
     fn check_from(&mut self, offset: i64) {
@@ -227,6 +236,25 @@ impl Partition {
     /// A read has failed. If records are damaged, this replica leaves the in-sync replicas, and copies them from others.
     /// Returns whether the reader should try again, because that is under way.
     pub fn read_failed(&self, error: &LogError) -> bool {
+        self.note_damage(error, None, &self.pending_changes.lost)
+    }
+
+    /// As [`Self::read_failed`], for a run that ends at `end_offset`. A search of the whole log could keep this replica out
+    /// of the ISR for hours, and the scrub reads the rest anyway. But the search is faster if there is more damage, and a
+    /// compacted log needs it for its tombstones.
+    pub(in crate::replica) fn scrub_failed(&self, error: &LogError, end_offset: i64) {
+        if end_offset > self.high_watermark() {
+            self.read_failed(error);
+            return;
+        }
+
+        let is_compacted = self.config.load().cleanup_compact || self.has_compacted_part().unwrap_or(true);
+        let only_below = Some(end_offset).filter(|_| !is_compacted && !self.has_had_damage());
+        self.note_damage(error, only_below, &self.pending_changes.scrubbed);
+    }
+
+    /// Without `only_below`, the mender searches the rest of the log. `leaves_isr` is the queue that tells the quorum.
+    fn note_damage(&self, error: &LogError, only_below: Option<i64>, leaves_isr: &Gathered<TopicIdPartition>) -> bool {
         let offset = match error {
             LogError::DamagedRecords { offset, .. } => Some(*offset),
             _ => error.failed_run().map(|run| run.base_offset),
@@ -240,15 +268,17 @@ impl Partition {
         }
         // Consumers try again and again. Nothing here may wait for a disk each time.
         let is_awaited = self.look_at_damage(|damage| holds(&damage.awaited, offset));
-        let is_known = self.look_at_damage(|damage| damage.unchecked_from.is_some_and(|known| known <= offset));
-        if !is_awaited && !is_known {
+        if !is_awaited && !self.look_at_damage(|damage| damage.is_queued(offset)) {
             // `ottla store repair` may have left an earlier gap that nobody has read yet.
             if !self.was_repaired() {
                 self.find_gap();
             }
-            self.change_damage(|damage| damage.check_from(offset));
+            self.change_damage(|damage| match only_below.filter(|end_offset| offset < *end_offset) {
+                Some(end_offset) => damage.scrubbed = Some(offset..end_offset),
+                None => damage.check_from(offset),
+            });
             error!(topic = %self.topic, partition = self.id().partition, offset, %error, "records are damaged; this broker copies them from another replica or the bucket");
-            self.pending_changes.lost.add(self.id());
+            leaves_isr.add(self.id());
             self.pending_changes.mend.add(self.id());
         }
         if offset >= self.high_watermark() && !self.gap.stops_followers.swap(true, Ordering::AcqRel) {
@@ -419,6 +449,9 @@ impl Partition {
             remove_range(&mut damage.lost, &offsets);
             remove_range(&mut damage.awaited, &offsets);
             remove_range(&mut damage.holes, &offsets);
+            if let Some(run) = damage.scrubbed.take_if(|run| offsets.contains(&run.start)) {
+                damage.scrubbed = Some(offsets.end..run.end).filter(|rest| !rest.is_empty());
+            }
             if damage.unchecked_from.is_some_and(|offset| offsets.contains(&offset)) {
                 damage.unchecked_from = Some(offsets.end);
             }

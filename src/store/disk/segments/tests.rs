@@ -190,7 +190,9 @@ fn damage_costs_one_run_and_a_missing_segment_can_be_put_back() {
     fs::write(volume.path("0.log"), bytes).unwrap();
     let broken = store.check(|_, _| ()).unwrap();
     assert_eq!(broken.len(), 1);
+    assert_eq!(crate::read::scrub::tests::suspects(&store), [(ID, broken[0].base_offset)]);
     crate::read::damage_tests::remove(&store, &broken[0]);
+    assert_eq!(crate::read::scrub::tests::suspects(&store), []);
     assert_eq!(bytes_from(&store, 0).len() + broken[0].length_bytes as usize, volume.bytes_from(0).len());
 }
 
