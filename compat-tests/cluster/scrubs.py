@@ -42,13 +42,19 @@ def until_scrubbed(node: Node) -> None:
     eventually("the scrub has read everything", lambda: all(passes(directory) >= 2 for directory in log_dirs(node)))
 
 
+def write_to_two_replicas(cluster: Cluster) -> list[str]:
+    """Node 2 leads, and 3 follows. Returns what a consumer gets."""
+    first = cluster.nodes[1]
+    create(first, "records", "2:3")
+    write(first, "records", "old")
+    until_in_sync(cluster, 2, "records")
+    return values(first)
+
+
 def test_a_follower_mends_records_that_nobody_reads_before_the_leader_is_lost() -> None:
     with Cluster(voters=1, outside=2, settings=OFTEN) as cluster:
         first, leader, follower = cluster.nodes.values()
-        create(first, "records", "2:3")
-        write(first, "records", "old")
-        written = values(first)
-        until_in_sync(cluster, 2, "records")
+        written = write_to_two_replicas(cluster)
 
         rot(follower, b"old-17")
         eventually("it is mended", lambda: "has all records again" in follower.log, 30)
@@ -144,10 +150,7 @@ def test_damage_that_waits_for_a_replica_is_not_forgotten_in_a_restart() -> None
     """The next pass is far away. Meanwhile the cluster would count on the damaged replica."""
     with Cluster(voters=1, outside=2, settings=OFTEN) as cluster:
         first, damaged, other = cluster.nodes.values()
-        create(first, "records", "2:3")
-        write(first, "records", "old")
-        written = values(first)
-        until_in_sync(cluster, 2, "records")
+        written = write_to_two_replicas(cluster)
         assert other.stop() == 0
 
         rot(damaged, b"old-17")
