@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// A leader leaves once in this time. If the disks of all replicas are full, the leader would change with each write otherwise.
 const ONCE_IN: Duration = Duration::from_secs(60);
 
-/// Usually the mender needs less, and then a leader stays.
+/// A leader keeps its partition if damage that the scrub has found is mended within this time.
 const MENDED_WITHIN: Duration = Duration::from_secs(1);
 
 pub(super) async fn keep(replicator: &Replicator) {

@@ -21,7 +21,7 @@ pub struct PendingChanges {
     pub give_way: Gathered<TopicIdPartition>,
     /// This broker may have lost some of their records.
     pub lost: Gathered<TopicIdPartition>,
-    /// As `lost`, if the scrub has found committed records damaged. That is not urgent.
+    /// The scrub has found damaged committed records in them. They move to `lost` once a leader has drained.
     pub scrubbed: Gathered<TopicIdPartition>,
     /// Some of their records are damaged here ([`super::mender`]).
     pub mend: Gathered<TopicIdPartition>,

@@ -29,8 +29,8 @@ pub async fn save(partition: &Partition, run: &RunInfo) -> Result<Verdict, LogEr
     let patch = log.begin_patch(live.clone(), 1).await?;
     if let Some(error) = &patch.damage {
         partition.scrub_failed(error, patch.offsets.end);
-        let has_hope = partition.has_other_copy(live.start) && !partition.is_lost(live.start);
-        return Ok(if has_hope { Verdict::Mending } else { Verdict::NoOtherCopy });
+        let may_have_copy = partition.has_other_copy(live.start) && !partition.is_lost(live.start);
+        return Ok(if may_have_copy { Verdict::Mending } else { Verdict::NoOtherCopy });
     }
     if patch.run_count() == 0 {
         return Ok(Verdict::Deleted);

@@ -83,11 +83,11 @@ impl StrayReports {
     /// Whether the broker has said that it has no replicas and no last copy.
     fn has_passed(&self, image: &MetadataImage, id: BrokerId) -> bool {
         let is_clean = |report: &StrayReport| report.is_emptied && report.doubts.is_empty() && !report.has_findings();
-        self.current(image, id).is_some_and(is_clean) && self.hiding_places(image, id).is_empty()
+        self.current(image, id).is_some_and(is_clean) && self.offline_after_finding(image, id).is_empty()
     }
 
     /// The offline log directories of a broker that has reported a possible last copy before.
-    fn hiding_places(&self, image: &MetadataImage, id: BrokerId) -> &[String] {
+    fn offline_after_finding(&self, image: &MetadataImage, id: BrokerId) -> &[String] {
         let is_noted = image.stray_check(id).is_some_and(StrayCheck::may_have_last_copy);
         self.current(image, id).filter(|_| is_noted).map_or(&[], |report| &report.offline)
     }
@@ -101,7 +101,7 @@ impl StrayReports {
         let noted = image.stray_check(id);
         let due = (is_leaving(image, id) && image.is_active(id)).then_some(StrayCheck::Due);
         match self.current(image, id) {
-            Some(_) if !self.hiding_places(image, id).is_empty() => noted,
+            Some(_) if !self.offline_after_finding(image, id).is_empty() => noted,
             Some(report) if report.doubts.is_empty() => due,
             Some(_) if noted.is_some_and(StrayCheck::may_have_last_copy) => Some(StrayCheck::HadFindings),
             _ => noted.or(due),
@@ -192,7 +192,8 @@ pub fn explain_report(image: &MetadataImage, reports: &StrayReports, broker: Bro
     sentences.extend(groups.iter().filter_map(|(doubt, ids)| explain(image, broker, *doubt, ids)));
     sentences.extend(report.saved_in.iter().map(|folder| explain_saved_records(broker, folder)));
     sentences.extend(report.unreadable.iter().map(|(folder, error)| explain_unreadable(broker, folder, error)));
-    sentences.extend(reports.hiding_places(image, broker).iter().map(|log_dir| explain_offline(broker, log_dir)));
+    sentences
+        .extend(reports.offline_after_finding(image, broker).iter().map(|log_dir| explain_offline(broker, log_dir)));
     sentences
 }
 

@@ -24,7 +24,7 @@ use crate::types::{BrokerId, TopicIdPartition};
 /// How often a registration looks whether the other brokers have connected.
 const PULSE_CHECK: Duration = Duration::from_millis(10);
 
-/// So long after a voter without a broker has said that it stops, it has said goodbye.
+/// How long a dedicated controller may still run after it has announced its stop.
 const STOP_TAKES: Duration = Duration::from_secs(1);
 
 /// Why a broker leaves the in-sync replicas.
