@@ -16,6 +16,7 @@ use tokio::sync::{OwnedMutexGuard, oneshot};
 use super::place::is_of_standing;
 use super::replicated::{Part, parts};
 use super::{Course, Held, LogError, LogListener, PartitionLog, Place, Standing};
+use crate::log::compaction::purged_end_row;
 use crate::log::read::{ReadRange, Records};
 use crate::log::unstable::Unstable;
 use crate::protocol::record_batch::{NO_TIMESTAMP, empty_batch};
@@ -289,7 +290,7 @@ impl FutureLog {
     }
 
     /// The state rows that the copy needs to have the same as the log.
-    fn changed_rows(&self, old: &Place) -> Result<Vec<StateRow>, StoreError> {
+    fn changed_rows(&self, old: &Place) -> Result<Vec<StateRow>, LogError> {
         let mut changed = Vec::new();
         for kind in KINDS {
             let wanted = old.store.state(old.local_id, kind)?;
@@ -301,7 +302,11 @@ impl FutureLog {
             let all = all.filter(|(key, _)| !is_of_standing(kind, key));
             changed.extend(all.map(|(key, value)| StateRow { kind, key, value }));
         }
-        changed.extend(self.prefix.iter().flat_map(|prefix| prefix.rows.clone()));
+        if let Some(prefix) = &self.prefix {
+            changed.extend(prefix.rows.clone());
+            // Not earlier: appends and truncations move the log's own until the writes are held back.
+            changed.push(purged_end_row(prefix.purged_end.max(self.log.purged_end()?)));
+        }
         Ok(changed)
     }
 }

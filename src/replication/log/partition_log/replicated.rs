@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
 use super::changes::Changes;
-use super::{History, LogError, LogState, PartitionLog, compaction, producer_row, state_rows};
+use super::{Course, History, LogError, LogState, PartitionLog, compaction, producer_row, state_rows};
 use crate::log::append::BatchInfo;
 use crate::log::epochs::EpochEntry;
 use crate::log::removal::{Reason, removable_end};
@@ -235,7 +235,7 @@ impl PartitionLog {
 
     /// Removes all records at `end_offset` and above: a follower does this with records that its leader does not have.
     /// `end_offset` must be the beginning of a batch. Epochs, producers and transactions go back, too. When this returns, the truncation is queued; the future ends when it is
-    /// done.
+    /// done. It fails with `Truncating` during another one, and in the last step of a move or a backfill.
     pub fn truncate(self: &Arc<Self>, end_offset: i64) -> impl Future<Output = Result<(), LogError>> + Send + use<> {
         self.truncate_and_reopen(end_offset, &[])
     }
@@ -267,7 +267,10 @@ impl PartitionLog {
     ) -> Result<Option<Pending>, LogError> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
-        if self.truncating.load(Ordering::Acquire) {
+        // A held truncation would reach the log's next place with rows that were chosen for this one. After a backfill,
+        // that place has more aborted transactions.
+        let changes_place = matches!(state.course, Course::Held(_));
+        if changes_place || self.truncating.load(Ordering::Acquire) {
             return Err(LogError::Truncating(self.id));
         }
         let has_records = end_offset < state.next_offset;

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::log::append::TransactionEnd;
+use crate::log::compaction::purged_end_row;
 use crate::log::partition_log::Backfill;
 use crate::log::producers::ProducerEntry;
 use crate::log::removal::Reason;
@@ -254,5 +255,68 @@ async fn a_backfill_brings_back_no_abort_whose_marker_is_truncated_meanwhile() {
         });
         assert_eq!(backfill.finish(&Budget::new(1 << 30)).await, finished);
         assert_eq!((log.end_offset(), aborted(&log).len()), (cut, aborts));
+    }
+}
+
+/// A follower that has started behind the records of an aborted transaction, so it has no row for the marker at 3.
+/// Its log ends at 6. Also returns a backfill that only has to finish.
+async fn with_backfill() -> (Fixture, Backfill) {
+    let leader = fixture().log;
+    produce(&leader, 7, 0, 0);
+    append_plain(&leader);
+    assert_eq!(end(&leader, 7, 1, false), 3);
+    (0..2).for_each(|_| append_plain(&leader));
+
+    let follower = fixture();
+    follower.log.start_over_at(2).await.expect("started over");
+    copy(&leader, &follower.log).await;
+    assert_eq!(aborted(&follower.log), []);
+
+    let prefix = leader.read(&first_batch_from(&leader, 0)).await.expect("records").pieces.concat();
+    let mut backfill = Backfill::begin(&follower.log, 0).await.expect("a copy").expect("nothing else runs");
+    backfill.append(&prefix.into(), &aborted(&leader)).await.expect("appended");
+    (follower, backfill)
+}
+
+/// Runs `then` as soon as the log holds back its writes.
+fn in_last_step(store: Arc<MemoryStore>, log: Arc<PartitionLog>, then: Box<dyn FnOnce() + Send>) {
+    Arc::clone(&store)
+        .after_next_submit(move || if log.stays_in(&log.place()) { in_last_step(store, log, then) } else { then() });
+}
+
+#[tokio::test]
+async fn a_truncation_in_the_last_step_of_a_backfill_leaves_no_abort_without_its_marker() {
+    let (Fixture { log, store, .. }, backfill) = with_backfill().await;
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let truncated = Arc::clone(&log);
+    in_last_step(store, Arc::clone(&log), Box::new(move || drop(sender.send(truncated.truncate(3)))));
+    backfill.finish(&Budget::new(1 << 30)).await.expect("finished");
+
+    let first_attempt = receiver.try_recv().expect("the last step has come");
+    if first_attempt.await == Err(LogError::Truncating(id())) {
+        // A follower tries again after its next fetch.
+        log.truncate(3).await.expect("truncated");
+    }
+    assert_eq!((log.start_offset(), log.end_offset(), aborted(&log)), (0, 3, vec![]));
+    assert_eq!(log.last_stable_offset(3), Ok(0), "the transaction is open again");
+}
+
+#[tokio::test]
+async fn a_backfill_keeps_a_purged_end_that_changes_meanwhile() {
+    let changes: [fn(&Arc<PartitionLog>); 2] =
+        [|log| drop(log.truncate(5)), |log| log.store_rows(vec![purged_end_row(5)]).expect("stored")];
+
+    for (before, change) in [6, 4].into_iter().zip(changes) {
+        let (Fixture { log, store, .. }, backfill) = with_backfill().await;
+        log.store_rows(vec![purged_end_row(before)]).expect("stored");
+        settle(&*store);
+
+        let changed = Arc::clone(&log);
+        store.after_next_submit(move || {
+            change(&changed);
+            settle(&*changed.place().store);
+        });
+        backfill.finish(&Budget::new(1 << 30)).await.expect("finished");
+        assert_eq!(log.purged_end(), Ok(5), "it was {before}");
     }
 }

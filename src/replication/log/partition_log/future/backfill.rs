@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Content, FutureLog, last_batch, parts, submit};
-use crate::log::compaction::{clean_end_row, purged_end_row};
+use crate::log::compaction::clean_end_row;
 use crate::log::transactions::AbortedTransaction;
 use crate::log::{LogError, PartitionLog};
 use crate::protocol::end_marker::EndMarker;
@@ -26,6 +26,8 @@ pub(super) struct Prefix {
     pub rows: Vec<StateRow>,
     /// The offset after the last abort marker that they name. A truncation below it makes them wrong.
     pub markers_end: i64,
+    /// Below this offset, it may lack tombstones.
+    pub purged_end: i64,
 }
 
 /// Dropping it deletes the copy.
@@ -37,8 +39,6 @@ pub struct Backfill {
     aborted: BTreeMap<(i64, i64), AbortedTransaction>,
     /// Producer and offset.
     abort_markers: BTreeSet<(i64, i64)>,
-    /// Below this offset, the prefix may lack tombstones.
-    purged_end: i64,
 }
 
 /// The producer and the offset of each abort marker.
@@ -77,18 +77,12 @@ impl Backfill {
     pub async fn begin(log: &Arc<PartitionLog>, start_offset: i64) -> Result<Option<Self>, LogError> {
         let Some(unchanged) = log.keep_content() else { return Ok(None) };
         log.truncated_to.store(i64::MAX, Ordering::Release);
-        let prefix = Prefix { start_offset, end_offset: log.start_offset(), rows: Vec::new(), markers_end: 0 };
+        let prefix =
+            Prefix { start_offset, end_offset: log.start_offset(), rows: Vec::new(), markers_end: 0, purged_end: 0 };
 
         let copy = FutureLog::create(Arc::clone(log), Arc::clone(&log.place().store)).await?;
         copy.discard();
-        Ok(Some(Self {
-            copy,
-            unchanged,
-            prefix,
-            aborted: BTreeMap::new(),
-            abort_markers: BTreeSet::new(),
-            purged_end: 0,
-        }))
+        Ok(Some(Self { copy, unchanged, prefix, aborted: BTreeMap::new(), abort_markers: BTreeSet::new() }))
     }
 
     /// The offsets that it still needs.
@@ -99,7 +93,7 @@ impl Backfill {
     /// Adds the next batches, with the aborted transactions that touch them.
     pub async fn append(&mut self, batches: &Bytes, aborted: &[AbortedTransaction]) -> Result<(), LogError> {
         for part in parts(batches)? {
-            self.purged_end = part.compacted_end(self.missing().start).unwrap_or(self.purged_end);
+            self.prefix.purged_end = part.compacted_end(self.missing().start).unwrap_or(self.prefix.purged_end);
             let append = self.copy.append_of(batches, &part);
             let end_offset = append.last_offset + 1;
             submit(self.copy.store(), vec![Write::Append(append)], Durability::Written).await?;
@@ -116,7 +110,7 @@ impl Backfill {
         assert!(self.missing().is_empty(), "a backfill must not leave a hole at {:?}", self.missing());
         let own = self.copy.log.aborted_transactions(&self.copy.log.place())?;
         let aborted = self.find_markers(&own, memory).await?;
-        let Self { mut copy, unchanged, mut prefix, purged_end, .. } = self;
+        let Self { mut copy, unchanged, mut prefix, .. } = self;
 
         for transaction in merged(aborted, own).values() {
             copy.log.last_aborted.append(transaction.last_offset);
@@ -128,7 +122,6 @@ impl Backfill {
 
         // The prefix has old values. They must go before their tombstones do.
         prefix.rows.push(clean_end_row(None));
-        prefix.rows.push(purged_end_row(purged_end.max(copy.log.purged_end()?)));
 
         let local_id = copy.place.local_id;
         let start = Write::SetLogStart { local_id, log_start_offset: prefix.start_offset, state: Vec::new() };
