@@ -450,6 +450,21 @@ impl Patch {
         Ok(())
     }
 
+    /// The offset and the producer of each stand-in for a commit marker among its offsets.
+    pub(super) fn commit_stand_ins(&self) -> impl Iterator<Item = (i64, i64)> {
+        let is_wanted = |batch: &&Batch| batch.is_stand_in() && batch.marker().is_some_and(|marker| marker.committed);
+        let all = self.batches().filter(is_wanted).map(|batch| (batch.header.base_offset, batch.header.producer_id));
+        all.filter(|(offset, _)| self.offsets.contains(offset))
+    }
+
+    /// Puts an empty batch in the place of one of [`Self::commit_stand_ins`].
+    pub(super) fn remove_stand_in(&mut self, log: &PartitionLog, offset: i64) -> Result<(), LogError> {
+        let removed = self.batches.insert(offset, log.filler(offset)?);
+        assert!(removed.is_some_and(|batch| batch.is_stand_in()), "{}: no stand-in at {offset}", log.id());
+        self.has_new_markers = true;
+        Ok(())
+    }
+
     /// A consumer leaves out the records of a producer until it sees the marker of the aborted transaction. Without the
     /// marker, it would leave out all later transactions too.
     fn put_abort_markers(&mut self, log: &PartitionLog) -> Result<(), LogError> {

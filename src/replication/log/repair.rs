@@ -2,14 +2,19 @@
 //!
 //! The state rows still know how each transaction ended. But consumers, followers and coordinators learn that from the
 //! markers among the records. So each lost marker that somebody needs gets a stand-in ([`super::patch`]).
+//!
+//! The stand-in for a commit marker may have another offset than the real one. So a truncation can fall between the two.
+//! It then keeps a stand-in although the transaction is open again, or removes it although the transaction stays committed.
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
+use tracing::info;
 
 use super::partition_log::Unheard;
 use super::patch::{PATCH_RUNS, Patch};
+use super::reopened::Reopened;
 use super::{LogError, PartitionLog};
 use crate::protocol::record_batch::BatchHeader;
 use crate::store::check::{self, Broken};
@@ -72,6 +77,57 @@ async fn repair(log: &PartitionLog) -> Result<usize, LogError> {
         }
     }
     Ok(replaced)
+}
+
+/// Whether a truncation at `cut` may fall between a stand-in and the offset of its real marker. Then
+/// [`remove_false_commits`] and [`restore_commit_markers`] must follow. `reopened` as for the truncation.
+pub async fn has_stand_ins_around(log: &PartitionLog, cut: i64, reopened: &[Reopened]) -> Result<bool, LogError> {
+    let own = log.ending_transactions(cut).into_iter().map(|(_, first_offset)| first_offset);
+    let from_offset = reopened.iter().map(|one| one.ended_at(cut).first_offset).chain(own).fold(cut, i64::min);
+
+    let end_offset = log.end_offset();
+    let mut at = from_offset.max(log.start_offset());
+    while at < end_offset {
+        let patch = log.begin_patch(at..end_offset, PATCH_RUNS).await?;
+        if patch.commit_stand_ins().next().is_some() {
+            return Ok(true);
+        }
+        at = patch.offsets.end;
+    }
+    Ok(false)
+}
+
+/// Removes the stand-ins from this offset on that commit a transaction which is open or aborted. Followers and
+/// coordinators would believe them. Returns false if the log has changed meanwhile.
+pub async fn remove_false_commits(log: &PartitionLog, from_offset: i64) -> Result<bool, LogError> {
+    // In this order, because appends may go on.
+    let truncations = log.truncations();
+    let end_offset = log.end_offset();
+    let commits = Commits::of(log, end_offset)?;
+    let first_uncommitted = commits.uncommitted.values().flatten().map(|offsets| offsets.start).min();
+
+    let mut at = first_uncommitted.unwrap_or(end_offset).max(from_offset).max(log.start_offset());
+    while at < end_offset {
+        let mut patch = log.begin_patch(at..end_offset, PATCH_RUNS).await?;
+        log.check_untruncated(truncations)?;
+        at = patch.offsets.end;
+
+        let is_false = |&(offset, producer_id): &(i64, i64)| commits.next_uncommitted(producer_id, offset) <= offset;
+        let offsets: Vec<i64> = patch.commit_stand_ins().filter(is_false).map(|(offset, _)| offset).collect();
+        // To apply a damaged patch would give up its lost records.
+        if offsets.is_empty() || patch.damage.is_some() {
+            continue;
+        }
+
+        for offset in &offsets {
+            patch.remove_stand_in(log, *offset)?;
+        }
+        if !patch.apply(log).await? {
+            return Ok(false);
+        }
+        info!(partition = %log.id(), ?offsets, "removed commit markers of a repair, because a truncation has opened their transactions again");
+    }
+    Ok(true)
 }
 
 /// Whether a marker may have been lost from this offset on.

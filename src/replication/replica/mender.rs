@@ -30,7 +30,7 @@ use crate::cluster::PartitionState;
 use crate::log::LogError;
 use crate::log::compaction::purged_end_row;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch};
-use crate::log::repair::{has_free_offsets, restore_commit_markers};
+use crate::log::repair::{has_free_offsets, remove_false_commits, restore_commit_markers};
 use crate::store::{Replacement, StateRow};
 use crate::types::task::JoinSet;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
@@ -247,11 +247,18 @@ impl<'a> Attempt<'a> {
 
     /// Returns false if the log has changed meanwhile, or if the bucket is needed and away.
     async fn restore_markers(&self) -> Result<bool, LogError> {
-        let Some(Range { start: from, .. }) = self.partition.damage().lacks_markers else { return Ok(true) };
+        let log = self.partition.log();
+        let truncations = log.truncations();
+        let Some(offsets) = self.partition.damage().lacks_markers else { return Ok(true) };
+        log.check_untruncated(truncations)?;
+        let from = offsets.start;
         #[cfg(any(test, feature = "testing"))]
         let from = if crate::sim::old_bugs::OldBug::PurgedCommitMarker.is_back() { i64::MAX } else { from };
 
-        let log = self.partition.log();
+        // This comes first, because another transaction may need the offset.
+        if !remove_false_commits(log, from).await? {
+            return Ok(false);
+        }
         // Otherwise nothing is lost, and neither the bucket nor the rest of the log must be read.
         if has_free_offsets(log, from).await? {
             let Some(evicted) = self.evicted_commits().await? else { return Ok(false) };
@@ -260,7 +267,12 @@ impl<'a> Attempt<'a> {
             }
         }
         self.store_rows(vec![rows::row(rows::LACKS_MARKERS, None)]).await?;
-        self.partition.set_lacks_markers(None);
+        let cleared = self.partition.take_lacks_markers().unwrap_or(offsets.clone());
+        if cleared != offsets || log.check_untruncated(truncations).is_err() {
+            // A truncation may have asked for this work again, or fallen beside a new stand-in.
+            self.note_missing_markers(cleared).await?;
+            return Ok(false);
+        }
         Ok(true)
     }
 
@@ -357,19 +369,16 @@ impl<'a> Attempt<'a> {
         may_remove_marker || (is_repaired && stays_incomplete && may_lack_stand_in)
     }
 
-    /// Call it before the patch is applied.
-    async fn note_missing_markers(&self, patch: &Patch) -> Result<(), LogError> {
-        let before = self.partition.damage().lacks_markers.unwrap_or(patch.offsets.clone());
-        let offsets = before.start.min(patch.offsets.start)..before.end.max(patch.offsets.end);
-        self.store_rows(vec![rows::row(rows::LACKS_MARKERS, Some(offsets.start))]).await?;
-        self.partition.set_lacks_markers(Some(offsets));
-        Ok(())
+    /// Call it before a patch of these offsets is applied.
+    async fn note_missing_markers(&self, offsets: Range<i64>) -> Result<(), LogError> {
+        let from_offset = self.partition.add_lacks_markers(offsets);
+        self.store_rows(vec![rows::row(rows::LACKS_MARKERS, Some(from_offset))]).await
     }
 
     /// First notes from which replicas the tombstones must follow, and that markers may be missing.
     async fn apply(&self, patch: Patch, outcome: Outcome) -> Result<bool, LogError> {
         if self.may_lack_markers(&patch, outcome) {
-            self.note_missing_markers(&patch).await?;
+            self.note_missing_markers(patch.offsets.clone()).await?;
         }
         if self.has_unclean_values {
             self.plan_comparison(self.partition.log().purged_end()?).await?;

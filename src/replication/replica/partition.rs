@@ -22,6 +22,7 @@ mod retention;
 pub mod retries;
 mod rewinds;
 mod space;
+mod stand_ins;
 #[cfg(test)]
 mod tests;
 mod tombstones;

@@ -44,7 +44,8 @@ const FOLLOWS_REPLICA: &[u8] = b"follows-replica";
 pub const WHOEVER_LEADS: BrokerId = -1;
 /// Set while a compacted log copies back the values that it had removed in favour of truncated records.
 pub const REFILLS: &[u8] = b"refills";
-/// From here on, a compacted or repaired log was mended, and may lack commit markers.
+/// From here on, a compacted or repaired log was mended, and may lack commit markers. A truncation among
+/// stand-ins sets it too.
 pub const LACKS_MARKERS: &[u8] = b"lacks-markers";
 /// Below this offset, a compacted log may have values whose tombstones it has lost (`mender/deleted_values.rs`).
 pub const LACKS_TOMBSTONES: &[u8] = b"lacks-tombstones";

@@ -237,17 +237,19 @@ impl PartitionLog {
     /// `end_offset` must be the beginning of a batch. Epochs, producers and transactions go back, too. When this returns, the truncation is queued; the future ends when it is
     /// done. It fails with `Truncating` during another one, and in the last step of a move or a backfill.
     pub fn truncate(self: &Arc<Self>, end_offset: i64) -> impl Future<Output = Result<(), LogError>> + Send + use<> {
-        self.truncate_and_reopen(end_offset, &[])
+        self.truncate_and_reopen(end_offset, &[], None)
     }
 
     /// As [`Self::truncate`], also below the high watermark. `reopened` comes from the leader's [`Self::open_at`].
+    /// `row` is stored with the truncation.
     pub fn truncate_and_reopen(
         self: &Arc<Self>,
         end_offset: i64,
         reopened: &[Reopened],
+        row: Option<StateRow>,
     ) -> impl Future<Output = Result<(), LogError>> + Send + use<> {
         self.listener.removed(Reason::Diverged, end_offset.max(self.start_offset())..self.end_offset());
-        let begun = self.begin_truncation(end_offset, false, reopened);
+        let begun = self.begin_truncation(end_offset, false, reopened, row);
         Self::truncated(begun)
     }
 
@@ -264,6 +266,7 @@ impl PartitionLog {
         end_offset: i64,
         forgets_all: bool,
         reopened: &[Reopened],
+        row: Option<StateRow>,
     ) -> Result<Option<Pending>, LogError> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
@@ -300,7 +303,8 @@ impl PartitionLog {
         let purged_end = (self.purged_end()? > end_offset).then(|| compaction::purged_end_row(end_offset));
         let of_compaction = clean_end.into_iter().chain(purged_end);
         let of_size = has_records.then(|| self.truncated_at_row(end_offset)).transpose()?;
-        let others = of_producers.chain(of_ended).chain(of_compaction).chain(of_size);
+        let of_damage = self.lost_batches_row_below(end_offset)?.into_iter().chain(row);
+        let others = of_producers.chain(of_ended).chain(of_compaction).chain(of_size).chain(of_damage);
         let rows = state_rows(rows).into_iter().chain(others).collect();
         let log = Arc::clone(self);
         self.truncating.store(true, Ordering::Release);
@@ -357,7 +361,7 @@ impl PartitionLog {
         self.listener.removed(reason, earlier);
 
         // Producers and transactions may have gone on in the records that this log never gets.
-        let truncated = self.begin_truncation(self.start_offset().min(offset), true, &[]);
+        let truncated = self.begin_truncation(self.start_offset().min(offset), true, &[], None);
         let begun = truncated.as_ref().map_err(LogError::clone).and_then(|_| self.begin_at(offset, history, reason));
         let truncated = Self::truncated(truncated);
         async move {

@@ -17,6 +17,18 @@ impl PartitionLog {
         let offsets = rows.iter().filter(|(key, _)| key == LOST_BATCHES).flat_map(|(_, value)| value.as_chunks().0);
         Ok(offsets.copied().map(i64::from_be_bytes).collect())
     }
+
+    /// The row to store with a truncation, if it changes. Other batches get these offsets. Blocks for an index read.
+    pub(in crate::log) fn lost_batches_row_below(&self, end_offset: i64) -> Result<Option<StateRow>, LogError> {
+        let noted = self.lost_batches()?;
+        let kept = noted.partition_point(|offset| *offset < end_offset);
+        Ok((kept < noted.len()).then(|| row(&noted[..kept])))
+    }
+}
+
+fn row(lost: &[i64]) -> StateRow {
+    let value = (!lost.is_empty()).then(|| lost.iter().flat_map(|offset| offset.to_be_bytes()).collect());
+    StateRow { kind: StateKind::Partition, key: LOST_BATCHES.into(), value }
 }
 
 impl Patch {
@@ -36,7 +48,6 @@ impl Patch {
         let mut lost: Vec<i64> = known.filter(was_damaged).filter(is_missing).collect();
         lost.sort_unstable();
 
-        let value = (!lost.is_empty()).then(|| lost.iter().flat_map(|offset| offset.to_be_bytes()).collect());
-        Ok((lost != noted).then(|| StateRow { kind: StateKind::Partition, key: LOST_BATCHES.into(), value }))
+        Ok((lost != noted).then(|| row(&lost)))
     }
 }

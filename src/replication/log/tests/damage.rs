@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashSet};
 use super::transactions::{copy, end, produce};
 use super::*;
 use crate::log::patch::PATCH_RUNS;
-use crate::log::repair::{remove_damaged, restore_commit_markers};
+use crate::log::repair::{has_stand_ins_around, remove_damaged, remove_false_commits, restore_commit_markers};
 use crate::log::transactions::removed;
 use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::empty_batch;
@@ -120,6 +120,89 @@ async fn a_commit_marker_is_not_restored_during_a_truncation() {
     truncated.await.expect("truncated");
     assert_eq!(restore_commit_markers(&log, 0, &[]).await, Ok(true));
     assert!(store.run_starts().contains(&marker));
+}
+
+/// Truncates as a follower of `leader` does, and then does the mender's part.
+async fn truncate_to_end_of(leader: &PartitionLog, log: &Arc<PartitionLog>) {
+    let cut = leader.end_offset();
+    let open = leader.open_at(cut).expect("rows");
+    assert_eq!(has_stand_ins_around(log, cut, &open).await, Ok(true));
+    log.truncate_and_reopen(cut, &open, None).await.expect("truncated");
+
+    assert_eq!(remove_false_commits(log, 0).await, Ok(true));
+    assert_eq!(restore_commit_markers(log, 0, &[]).await, Ok(true));
+}
+
+#[tokio::test]
+async fn a_stand_in_does_not_commit_a_transaction_that_a_truncation_has_opened_again() {
+    let (leader, damaged) = (fixture(), fixture());
+    for log in [&leader.log, &damaged.log] {
+        produce(log, 7, 0, 0);
+        append_plain(log);
+    }
+    assert_eq!(end(&damaged.log, 7, 1, true), 3);
+    // The stand-in gets offset 2, which stays.
+    [2, 3].into_iter().for_each(|base_offset| damaged.store.break_run(base_offset));
+    let log = repaired(damaged).await.log;
+
+    truncate_to_end_of(&leader.log, &log).await;
+    end(&leader.log, 7, 1, false);
+    copy(&leader.log, &log).await;
+
+    let follower = fixture();
+    copy(&log, &follower.log).await;
+    for log in [&log, &follower.log] {
+        assert_eq!(visible(log).await, [].into());
+        assert_eq!(log.last_stable_offset(4), Ok(4));
+    }
+}
+
+#[tokio::test]
+async fn a_committed_transaction_gets_another_stand_in_if_a_truncation_removes_its_own() {
+    let (leader, damaged) = (fixture(), fixture());
+    for log in [&leader.log, &damaged.log] {
+        assert_eq!((produce(log, 7, 0, 0), produce(log, 8, 0, 0), end(log, 8, 1, true)), (0, 2, 4));
+    }
+    assert_eq!(end(&damaged.log, 7, 1, true), 5);
+    // Each stand-in gets the offset of the other producer's marker.
+    [4, 5].into_iter().for_each(|base_offset| damaged.store.break_run(base_offset));
+    let log = repaired(damaged).await.log;
+
+    truncate_to_end_of(&leader.log, &log).await;
+    end(&leader.log, 7, 1, false);
+    copy(&leader.log, &log).await;
+
+    let follower = fixture();
+    copy(&log, &follower.log).await;
+    for log in [&log, &follower.log] {
+        assert_eq!(visible(log).await, [2].into());
+        assert_eq!(log.last_stable_offset(6), Ok(6));
+    }
+}
+
+#[tokio::test]
+async fn the_stand_ins_of_committed_transactions_stay() {
+    let (damaged, _) = with_transactions();
+    // Commit markers before and behind the aborted transaction, and its own marker.
+    [4, 5, 10, 13].into_iter().for_each(|base_offset| damaged.store.break_run(base_offset));
+    let log = repaired(damaged).await.log;
+    produce(&log, 7, 3, 0);
+
+    let before = all_batches(&log).await;
+    assert_eq!(remove_false_commits(&log, 0).await, Ok(true));
+    assert_eq!(all_batches(&log).await, before);
+}
+
+#[tokio::test]
+async fn a_truncated_batch_does_not_count_as_lost() {
+    let damaged = fixture();
+    assert_eq!((produce(&damaged.log, 7, 0, 0), produce(&damaged.log, 7, 0, 2)), (0, 2));
+    [0, 2].into_iter().for_each(|base_offset| damaged.store.break_run(base_offset));
+    let log = repaired(damaged).await.log;
+    assert_eq!(log.lost_batches(), Ok(vec![0, 2]));
+
+    log.truncate(2).await.expect("truncated");
+    assert_eq!(log.lost_batches(), Ok(vec![0]));
 }
 
 /// Adds to `log` what `source` has, and returns whether nothing is missing then.

@@ -157,7 +157,7 @@ async fn a_log_that_is_cut_anywhere_has_the_transactions_open_that_it_had_there(
         heard.unstable.committed(0, log.end_offset(), 0);
 
         let (expected, found, cut) = history[kept].clone();
-        log.truncate_and_reopen(cut, &found).await.expect("truncated");
+        log.truncate_and_reopen(cut, &found, None).await.expect("truncated");
         assert_eq!(open(&log), expected, "at {cut}");
         assert_eq!(open(&reopened(store).log), expected, "at {cut}, after a restart");
     }

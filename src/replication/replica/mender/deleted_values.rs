@@ -162,7 +162,7 @@ impl Attempt<'_> {
             }
 
             if patch.is_mending() {
-                self.note_missing_markers(&patch).await?;
+                self.note_missing_markers(patch.offsets.clone()).await?;
             }
             if !patch.apply(log).await? {
                 return Ok(false);

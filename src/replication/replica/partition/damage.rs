@@ -54,6 +54,7 @@ pub struct Damage {
     /// The replicas that have given it records whose tombstones it may have removed already.
     pub follows_replicas: Vec<BrokerId>,
     /// The mended offsets of a compacted or repaired log, until their commit markers are restored. Readers wait before them.
+    /// Also what is left after a truncation among stand-ins.
     pub lacks_markers: Option<Range<i64>>,
     /// Below this offset, a compacted log may have values whose tombstones are lost.
     pub lacks_tombstones_below: Option<i64>,
@@ -367,8 +368,17 @@ impl Partition {
         });
     }
 
-    pub(in crate::replica) fn set_lacks_markers(&self, offsets: Option<Range<i64>>) {
-        self.change_damage(|damage| damage.lacks_markers = offsets);
+    /// Returns where [`Damage::lacks_markers`] begins now.
+    pub(in crate::replica) fn add_lacks_markers(&self, offsets: Range<i64>) -> i64 {
+        self.change_damage(|damage| {
+            let known = damage.lacks_markers.get_or_insert(offsets.clone());
+            *known = known.start.min(offsets.start)..known.end.max(offsets.end);
+            known.start
+        })
+    }
+
+    pub(in crate::replica) fn take_lacks_markers(&self) -> Option<Range<i64>> {
+        self.change_damage(|damage| damage.lacks_markers.take())
     }
 
     pub(in crate::replica) fn set_lacks_tombstones_below(&self, offset: Option<i64>) {
@@ -418,7 +428,7 @@ impl Partition {
             self.follow_replica_from(broker, offset);
         }
         if let Some(offset) = rows.number(rows::LACKS_MARKERS) {
-            self.set_lacks_markers(Some(offset..self.log.end_offset()));
+            self.add_lacks_markers(offset..self.log.end_offset());
         }
         if let Some(offset) = rows.number(rows::LACKS_TOMBSTONES) {
             self.set_lacks_tombstones_below(Some(offset));

@@ -103,10 +103,11 @@ impl Partition {
         let reopened = reopening::open_at_fork(leaders, self, leader_epoch, offset).await?;
         let _saved = truncated::save_fork(self, offset).await?;
         let needs_refill = self.plan_refill(offset).await?;
+        let meets_stand_ins = self.meets_stand_ins(offset, &reopened).await;
 
         let truncated = {
             let _unchanged = self.check_follower(leader_epoch)?;
-            self.log.truncate_and_reopen(offset, &reopened)
+            self.queue_truncation(offset, &reopened, meets_stand_ins)
         };
         error!(topic = %self.topic, partition = self.id().partition, offset, "this replica and its leader have different records of one leader epoch: a machine went back in time, for example to a snapshot. This replica's records are now in truncated/ of its log directory");
         if self.is_counted_on.load(Ordering::Acquire) {

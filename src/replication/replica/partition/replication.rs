@@ -401,7 +401,8 @@ impl Partition {
         let end_offset = log.end_offset();
 
         let mut reopened = Vec::new();
-        if cut < self.high_watermark() || self.has_missed_rewind() {
+        let may_remove_committed = cut < self.high_watermark() || self.has_missed_rewind();
+        if may_remove_committed {
             let planned = reopening::plan(leaders, self, leader_epoch, leader.location, cut).await?;
             leader.location = planned.location;
             cut = planned.cut;
@@ -414,6 +415,7 @@ impl Partition {
         };
         let needs_refill = self.plan_refill(cut).await?;
         let _saved = self.save_tail(&leader, leader_epoch, cut).await?;
+        let meets_stand_ins = may_remove_committed && self.meets_stand_ins(cut, &reopened).await;
 
         let removes_epoch = match leader.location {
             Location::Diverges { epoch, .. } => cut < end_offset && log.epoch_at(end_offset - 1)? > Some(epoch),
@@ -436,7 +438,7 @@ impl Partition {
                     let history = History { producers, ..History::default() };
                     Box::pin(log.start_over_with(start_offset, history, Reason::LogStart))
                 }
-                None => Box::pin(log.truncate_and_reopen(cut, &reopened)),
+                None => Box::pin(self.queue_truncation(cut, &reopened, meets_stand_ins)),
             }
         };
         changed.await?;
