@@ -2,7 +2,7 @@
 
 import shutil
 
-from kit import COLD, Site, Topic, ottla, same
+from kit import COLD, Site, Topic, first_offset, ottla, same
 from nodes import eventually
 from runner import Schedule
 from stores import FolderStore
@@ -78,7 +78,8 @@ def test_an_object_can_be_put_back_if_the_restored_chain_had_ended_before_the_re
 
         folder.put(lost, content)
         until_swept(folder, topic)
-        assert lost in folder.sizes(), "the garbage collector has deleted the last copy"
+        # The next rebuild copies it under a new name.
+        assert first_offset(lost) in map(first_offset, topic.segments(folder)), "the garbage collector has deleted the last copy"
         topic.check(range(KEPT + 2, KEPT + 8), 2)
 
 

@@ -36,7 +36,8 @@ pub(super) struct Builder<'a> {
     bucket: &'a Bucket,
     /// The next segment, as far as it is made.
     segment: Segment,
-    earlier: Earlier,
+    /// What its footer names.
+    pub earlier: Earlier,
     blocks: Vec<Block>,
     parts: Vec<Bytes>,
     producers: BTreeMap<i64, ProducerEntry>,

@@ -16,7 +16,7 @@ use super::copies::{Copies, Found};
 use super::recovery::epochs_of;
 use crate::bucket::Bucket;
 use crate::bucket::inventory::{Inventory, Object, unless_lost};
-use crate::bucket::segment::{Block, Footer, Segment};
+use crate::bucket::segment::{Block, Earlier, Footer, Segment};
 use crate::cluster::metadata::archive::Chain;
 use crate::log::epochs::Epochs;
 use crate::log::patch::is_stand_in_marker;
@@ -26,7 +26,7 @@ use crate::types::TopicIdPartition;
 const OBJECTS_AT_ONCE: usize = 16;
 
 /// An orphan keeps so many of its ancestors in memory. These lead to the others, unless all of them are lost.
-const NEAREST_ANCESTORS: usize = 64;
+pub(super) const NEAREST_ANCESTORS: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Orphans {
@@ -40,9 +40,21 @@ pub(super) struct Orphans {
     tied: Vec<Segment>,
     /// The old chain's lost segments and reserved holes. With outdated objects, also what the later ones follow.
     awaited: Vec<Segment>,
+    /// Set if the usable ones are of a compacted log's ended chain. Objects with a lower number are outdated.
+    ended_first_number: Option<u64>,
 }
 
 impl Orphans {
+    /// The footer's list for an object that the rebuild writes after these segments.
+    ///
+    /// If the rebuild is interrupted, that object is an orphan with the highest number. It must not pass for a later
+    /// upload of the log, or [`Search::refuse_outdated`] would refuse all that is not copied yet. So the list begins with
+    /// a hole that has the ended chain's first number. That hole has no offsets, so no reader meets it.
+    pub fn earlier(&self, segments: &[Segment]) -> Earlier {
+        let origin = self.ended_first_number.map(|number| Segment { number, ..Segment::default() });
+        Earlier { pages: Vec::new(), segments: origin.iter().chain(segments).copied().collect() }
+    }
+
     /// How many orphans have some of these offsets, but may be of another history.
     pub fn doubted_in(&self, hole: &Range<i64>) -> usize {
         self.refused.iter().chain(&self.tied).filter(|orphan| overlaps(orphan, hole)).count()
@@ -109,6 +121,8 @@ pub(super) struct Search<'a> {
     pub chain: Option<Chain>,
     /// That of the archive's next upload.
     pub number: u64,
+    /// The archive's number after its last rebuild.
+    pub rebuilt_number: u64,
     pub inventory: &'a Inventory,
     pub offsets: Range<i64>,
     /// A person vouches for the objects that are left. Those that disagree with other copies still stay out.
@@ -138,7 +152,7 @@ impl Search<'_> {
         let (beaten, tied) = self.compare_with_each_other(&orphans).await?;
 
         let mut maybe_freed = self.possible_duplicates(&orphans, &holes);
-        maybe_freed.extend(self.of_ended_chain(&orphans));
+        maybe_freed.extend(self.of_former_chains(&orphans));
         let mut found = Orphans { awaited, maybe_freed, ..Orphans::default() };
         for orphan in orphans.iter().filter(|orphan| orphan.has_same_epochs) {
             let segment = orphan.segment;
@@ -166,14 +180,11 @@ impl Search<'_> {
         Ok(found)
     }
 
-    /// Not those of a compacted log. If the rebuild fails after it has copied the first of them, that copy would pass for
-    /// a later upload, and [`Self::refuse_outdated`] would refuse the others.
-    fn of_ended_chain(&self, orphans: &[Orphan]) -> Vec<u64> {
-        if self.chain.is_some() || self.was_compacted {
-            return Vec::new();
-        }
+    /// Those of an ended chain, and those that an earlier rebuild may have replaced.
+    fn of_former_chains(&self, orphans: &[Orphan]) -> Vec<u64> {
+        let freed_below = if self.chain.is_some() { self.rebuilt_number } else { self.number };
         let segments = orphans.iter().map(|orphan| orphan.segment);
-        segments.filter(|segment| segment.number < self.number).map(|segment| segment.random).collect()
+        segments.filter(|segment| segment.number < freed_below).map(|segment| segment.random).collect()
     }
 
     /// Those that may be repeated uploads of segments that no footer names any more.
@@ -213,6 +224,7 @@ impl Search<'_> {
         if !is_old_chain {
             found.refused.extend(found.usable.extract_if(.., |segment| segment.number < first_number));
             found.awaited.extend(members.filter_map(|orphan| orphan.previous).filter(|one| !one.is_hole()));
+            found.ended_first_number = (self.chain.is_none() && first_number < self.number).then_some(first_number);
         } else if self.purged_end > latest.end_offset {
             // All of the later upload is lost. But a replica may have its records, or a part of it may return.
             found.refused.append(&mut found.usable);

@@ -9,7 +9,7 @@ use tracing::{debug, warn};
 
 use super::builder::{BLOCK_BYTES, Builder, Built, random_name};
 use super::copies::{Copies, Found, own_purged_end};
-use super::orphans::{NOT_RESERVED, Orphans, Search, has_same_contents, may_stand_in};
+use super::orphans::{NEAREST_ANCESTORS, NOT_RESERVED, Orphans, Search, has_same_contents, may_stand_in};
 use super::tails::SEGMENT_BYTES;
 use super::{ArchiveError, Archiver};
 use crate::bucket::Bucket;
@@ -17,6 +17,7 @@ use crate::bucket::inventory::{Inventory, unless_lost};
 use crate::bucket::segment::{Earlier, Footer, Link, Segment};
 use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
 use crate::cluster::metadata::archive::{Archive, Chain};
+use crate::cluster::metadata::rebuilt_numbers;
 use crate::cluster::metadata::record::ConfigResource;
 use crate::config::outdated_replica::{OutdatedReplicaPolicy, POLICY};
 use crate::replica::Partition;
@@ -72,14 +73,14 @@ impl Rebuild<'_> {
 
         let mut entries = Vec::new();
         for entry in named {
-            self.fill_unnamed(&mut entries, entry.segment.base_offset, &orphans.usable).await?;
+            self.fill_unnamed(&mut entries, entry.segment.base_offset, &orphans).await?;
             if entry.is_lost {
-                self.replace(&mut entries, entry.segment, &orphans.usable).await?;
+                self.replace(&mut entries, entry.segment, &orphans).await?;
             } else {
                 entries.push(entry);
             }
         }
-        self.fill_unnamed(&mut entries, self.offsets.end, &orphans.usable).await?;
+        self.fill_unnamed(&mut entries, self.offsets.end, &orphans).await?;
 
         let recovered_segments = entries.iter().filter(|entry| !entry.is_lost).count() - kept_segments;
         let holes: Vec<_> = entries.iter().filter(|entry| entry.is_lost).map(|entry| entry.segment.offsets()).collect();
@@ -125,6 +126,7 @@ impl Rebuild<'_> {
             id,
             chain: self.archive.chain,
             number: self.archive.number,
+            rebuilt_number: rebuilt_numbers::get(&self.archiver.cluster.image(), id),
             inventory,
             offsets,
             is_vouched_for: is_vouched_for(self.archiver, self.partition),
@@ -144,15 +146,16 @@ impl Rebuild<'_> {
         &mut self,
         entries: &mut Vec<Entry>,
         lost: Segment,
-        orphans: &[Segment],
+        orphans: &Orphans,
     ) -> Result<(), ArchiveError> {
-        let equal: Vec<Segment> = orphans.iter().filter(|orphan| has_same_contents(orphan, &lost)).copied().collect();
+        let usable = &orphans.usable;
+        let equal: Vec<Segment> = usable.iter().filter(|orphan| has_same_contents(orphan, &lost)).copied().collect();
         if let Some(orphan) = self.first_intact(equal).await? {
             entries.push(Entry { was_duplicate: true, ..Entry::intact(orphan) });
             return Ok(());
         }
 
-        self.copies.set_objects(orphans.iter().filter(|one| may_stand_in(one, &lost)).copied().collect());
+        self.copies.set_objects(usable.iter().filter(|one| may_stand_in(one, &lost)).copied().collect());
         if self.copies.first_copy(self.next_offset(entries)..lost.end_offset).await? == lost.end_offset {
             // It keeps its name, so that people know what to put back.
             entries.push(Entry::lost(lost));
@@ -162,7 +165,7 @@ impl Rebuild<'_> {
         // Some of its blocks may be intact.
         self.copies.set_objects([self.copies.objects(), &[lost]].concat());
         while self.next_offset(entries) < lost.end_offset {
-            self.upload_next(entries, lost.end_offset).await?;
+            self.upload_next(entries, lost.end_offset, orphans).await?;
         }
         Ok(())
     }
@@ -172,11 +175,12 @@ impl Rebuild<'_> {
         &mut self,
         entries: &mut Vec<Entry>,
         end_offset: i64,
-        orphans: &[Segment],
+        orphans: &Orphans,
     ) -> Result<(), ArchiveError> {
+        let usable = &orphans.usable;
         while self.next_offset(entries) < end_offset {
             let offset = self.next_offset(entries);
-            let holding = orphans.iter().filter(|orphan| orphan.offsets().contains(&offset));
+            let holding = usable.iter().filter(|orphan| orphan.offsets().contains(&offset));
             self.copies.set_objects(holding.copied().collect());
 
             let mut fitting = self.copies.objects().to_vec();
@@ -190,9 +194,9 @@ impl Rebuild<'_> {
                 continue;
             }
 
-            let later = orphans.iter().map(|orphan| orphan.base_offset).filter(|base_offset| *base_offset > offset);
+            let later = usable.iter().map(|orphan| orphan.base_offset).filter(|base_offset| *base_offset > offset);
             let until = later.fold(end_offset, i64::min);
-            self.upload_next(entries, until).await?;
+            self.upload_next(entries, until, orphans).await?;
         }
         Ok(())
     }
@@ -209,7 +213,12 @@ impl Rebuild<'_> {
     }
 
     /// Adds one segment or one hole.
-    async fn upload_next(&mut self, entries: &mut Vec<Entry>, end_offset: i64) -> Result<(), ArchiveError> {
+    async fn upload_next(
+        &mut self,
+        entries: &mut Vec<Entry>,
+        end_offset: i64,
+        orphans: &Orphans,
+    ) -> Result<(), ArchiveError> {
         if self.partition.elected_in() != Some(self.leader_epoch) {
             self.partition.check_leader(self.leader_epoch)?;
         }
@@ -224,6 +233,7 @@ impl Rebuild<'_> {
         let log = self.partition.log();
         let mut builder = Builder::new(log, self.bucket, self.archive.number, self.leader_epoch, base_offset);
         builder.names_open_transactions = true;
+        builder.earlier = orphans.earlier(&[]);
         match entries.last().filter(|before| !before.is_lost) {
             Some(before) => builder.take_producers(&before.segment).await?,
             None => builder.take_producers_of_log()?,
@@ -294,7 +304,9 @@ impl Rebuild<'_> {
             let is_linked = segments.len() + LINKED_SEGMENTS >= entries.len();
             let may_be_deleted = entry.was_duplicate || orphans.maybe_freed.contains(&segment.random);
             if !entry.is_lost && (is_linked || may_be_deleted) {
-                segment = self.relink(segment, &segments).await?;
+                // Readers follow only the linked ones. A whole list in each copy would need quadratic space.
+                let first_named = if is_linked { 0 } else { segments.len().saturating_sub(NEAREST_ANCESTORS) };
+                segment = self.relink(segment, orphans.earlier(&segments[first_named..])).await?;
             }
             segments.push(segment);
         }
@@ -328,7 +340,7 @@ impl Rebuild<'_> {
     }
 
     /// Copies a segment under a new name, with a footer that names these earlier ones.
-    async fn relink(&self, old: Segment, earlier: &[Segment]) -> Result<Segment, ArchiveError> {
+    async fn relink(&self, old: Segment, earlier: Earlier) -> Result<Segment, ArchiveError> {
         let id = self.partition.id();
         let _memory = self.bucket.upload_memory.reserve(old.object_bytes() as usize).await;
         let download = async {
@@ -344,7 +356,7 @@ impl Rebuild<'_> {
             return Err(ArchiveError::Waits(format!("the object {} is damaged too", old.key(id))));
         };
 
-        let footer = Footer { earlier: Earlier { pages: Vec::new(), segments: earlier.to_vec() }, ..footer };
+        let footer = Footer { earlier, ..footer };
         let mut new =
             Segment { number: self.archive.number, leader_epoch: self.leader_epoch, random: random_name(), ..old };
         let parts = footer.seal(&mut new, blocks)?;

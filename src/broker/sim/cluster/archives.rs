@@ -12,6 +12,7 @@ mod deleted_keys;
 mod last_copies;
 mod ledger;
 mod losses;
+mod paused_collector;
 
 pub use last_copies::with_overrides;
 
@@ -20,13 +21,14 @@ use std::ops::Range;
 use super::transactions::RunningClock;
 use super::*;
 use crate::archive::{Archiver, Keeper};
-use crate::bucket::Bucket;
+use crate::bucket::{Bucket, Objects};
 use crate::cluster::metadata::archive::Archive;
 use crate::config::TopicConfig;
 use crate::config::topic::RemoteStorage;
 use crate::replica::manager::SharedConfig;
 use crate::sim::bucket::{Faults, MemoryBucket};
 use clients::Clients;
+use paused_collector::{Braked, Brakes};
 
 const SEGMENT_BYTES: u64 = 600;
 const LOCAL_BYTES: u64 = 900;
@@ -56,6 +58,7 @@ pub struct Remote {
     objects: Arc<MemoryBucket>,
     /// Each machine's way to it.
     ways: BTreeMap<BrokerId, Arc<MemoryBucket>>,
+    brakes: Option<Arc<Mutex<Brakes>>>,
 }
 
 impl Remote {
@@ -63,7 +66,7 @@ impl Remote {
         let objects = Arc::new(MemoryBucket::default());
         let way = |id: BrokerId| (id, Arc::new(objects.another_client(seed * 10 + id as u64)));
         let ways = BROKERS.into_iter().chain([LATECOMER]).map(way).collect();
-        let remote = Self { policy: Policy::of(seed), loses_objects: false, objects, ways };
+        let remote = Self { policy: Policy::of(seed), loses_objects: false, objects, ways, brakes: None };
         remote.set_faults(delays(40));
         remote
     }
@@ -95,7 +98,12 @@ impl Remote {
     /// Call it before the process follows the metadata.
     pub(super) fn start(&self, world: &World, process: &Process, config: SharedConfig) {
         let (cluster, replicas) = (Arc::clone(&process.cluster), Arc::clone(&process.replicas));
-        let bucket = Bucket::new(self.ways[&cluster.node_id()].clone(), "simulated".into(), Arc::clone(&config));
+        let way = Arc::clone(&self.ways[&cluster.node_id()]);
+        let objects: Arc<dyn Objects> = match self.brakes.clone() {
+            Some(brakes) => Arc::new(Braked { way, brakes }),
+            None => way,
+        };
+        let bucket = Bucket::new(objects, "simulated".into(), Arc::clone(&config));
         replicas.set_bucket(Arc::clone(&bucket));
         let clock = Arc::new(RunningClock(Arc::clone(&world.clocks[&cluster.node_id()]), world.began));
         let wires = Arc::clone(&world.quorum.wires);

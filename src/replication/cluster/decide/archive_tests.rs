@@ -1,13 +1,13 @@
 use kafka_protocol::error::ResponseError::{self, *};
 use std::ops::Range;
 
-use super::archives::{ArchiveChange, ArchiveRequest, change, fence_clearing, forget_purged_ends};
+use super::archives::{ArchiveChange, ArchiveRequest, change, fence_clearing, forget_notes};
 use super::isr_tests::{FIRST, TOPIC, partition, world};
 use crate::bucket::segment::{Link, Segment};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::archive::Chain;
-use crate::cluster::metadata::purged_ends;
 use crate::cluster::metadata::record::{ConfigResource, PartitionState, RarePartitionState, Record};
+use crate::cluster::metadata::{purged_ends, rebuilt_numbers};
 use crate::cluster::{Delta, MetadataImage};
 
 /// One segment with a byte for each offset.
@@ -78,10 +78,27 @@ fn the_purged_end_stays_within_its_chain_and_ends_with_it() {
         assert_eq!(purged_ends::get(image, FIRST), expected);
     }
     assert_eq!(purged_ends::get(&MetadataImage::from_bytes(&image.to_bytes().unwrap()).unwrap(), FIRST), 15);
-    assert_eq!(forget_purged_ends(image, TOPIC).count(), 1);
+    assert_eq!(forget_notes(image, TOPIC).count(), 1);
 
     decide(image, ArchiveRequest { change: ArchiveChange::Clear, ..trim(0) }).unwrap();
     assert_eq!(purged_ends::get(image, FIRST), 0);
+}
+
+#[test]
+fn the_number_after_a_rebuild_is_kept_until_the_topic_is_deleted() {
+    let image = &mut world(partition(&[1], &[1]));
+    decide(image, commit(0, 0, 0..10)).unwrap();
+    assert_eq!(rebuilt_numbers::get(image, FIRST), 0);
+
+    let ArchiveChange::Commit(chain) = commit(0, 1, 0..10).change else { panic!("no commit") };
+    let rebuild = ArchiveChange::Rebuild { chain, highest_number: 4, purged_end: 0 };
+    decide(image, ArchiveRequest { change: rebuild, ..trim(0) }).unwrap();
+    decide(image, commit(0, 5, 10..20)).unwrap();
+    assert_eq!(rebuilt_numbers::get(image, FIRST), 5);
+
+    let records: Vec<Record> = forget_notes(image, TOPIC).collect();
+    apply(image, &records, &mut Delta::default()).unwrap();
+    assert_eq!(rebuilt_numbers::get(image, FIRST), 0);
 }
 
 #[test]

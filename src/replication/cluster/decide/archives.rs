@@ -10,8 +10,8 @@ use super::{ApiError, Decision};
 use crate::bucket::segment::Segment;
 use crate::cluster::metadata::archive::{ARCHIVES_SINCE, Archive, Chain, REBUILDS_SINCE};
 use crate::cluster::metadata::image::{Configs, MetadataImage};
-use crate::cluster::metadata::purged_ends;
 use crate::cluster::metadata::record::{ConfigResource, PartitionState, Record, ResourceKind};
+use crate::cluster::metadata::{purged_ends, rebuilt_numbers};
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -73,6 +73,9 @@ pub fn change(
             let purged_end = purged_ends::get(image, id).max(request.change.purged_end()).min(tiered_end);
 
             let mut records = Vec::from_iter(purged_ends::set(image, id, purged_end));
+            if matches!(request.change, ArchiveChange::Rebuild { .. }) {
+                records.extend(rebuilt_numbers::set(image, id, after.number));
+            }
             records.push(Record::ArchiveChanged { id, archive: Arc::new(after) });
             Decision { records, reply: Ok(()) }
         }
@@ -81,9 +84,10 @@ pub fn change(
 }
 
 /// What must be committed together with the deletion of a topic.
-pub(super) fn forget_purged_ends(image: &MetadataImage, topic_id: Uuid) -> impl Iterator<Item = Record> {
+pub(super) fn forget_notes(image: &MetadataImage, topic_id: Uuid) -> impl Iterator<Item = Record> {
     let count = image.topic_by_id(&topic_id).map_or(0, |topic| topic.partition_count());
-    (0..count).filter_map(move |partition| purged_ends::set(image, TopicIdPartition { topic_id, partition }, 0))
+    let ids = (0..count).map(move |partition| TopicIdPartition { topic_id, partition });
+    ids.flat_map(move |id| [purged_ends::set(image, id, 0), rebuilt_numbers::set(image, id, 0)]).flatten()
 }
 
 /// What must be committed together with these changes of configurations. If a topic stays in the bucket after all, its

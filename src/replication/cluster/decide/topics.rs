@@ -402,7 +402,7 @@ fn delete_one(
     quota(image.topic_by_id(&id).map_or(0, |topic| topic.partitions.len()))?;
     let deleted = Record::TopicDeleted { id };
     records.extend(once_compacted::follow(image, &deleted));
-    records.extend(super::archives::forget_purged_ends(image, id));
+    records.extend(super::archives::forget_notes(image, id));
     records.push(deleted);
     Ok(())
 }

@@ -20,6 +20,7 @@ pub mod owner;
 pub(super) mod publish;
 pub mod purged_ends;
 pub mod quota;
+pub mod rebuilt_numbers;
 pub mod record;
 pub mod schema_clock;
 pub mod schema_ids;

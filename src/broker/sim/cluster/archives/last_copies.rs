@@ -18,7 +18,7 @@ use crate::store::LogStore;
 const LARGEST: BrokerId = 2;
 const STEPS: usize = 4;
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
-const CLEANUP_POLICY: &str = "cleanup.policy";
+pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// How much of each partition stays on a broker's disk.
 pub(super) fn local_bytes(id: BrokerId) -> Option<u64> {
@@ -203,7 +203,7 @@ impl History {
         self.calm_down().await;
     }
 
-    async fn configure(&mut self, key: &'static str, value: &'static str) {
+    pub(super) async fn configure(&mut self, key: &'static str, value: &'static str) {
         self.decide(move |_| {
             Some(Record::ConfigChanged {
                 resource: ConfigResource::topic(TOPIC),
