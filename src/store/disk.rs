@@ -64,6 +64,7 @@ pub struct DiskStore {
     borrowing: Arc<Borrowing>,
     pool: IoPool,
     writer: Mutex<Option<JoinHandle<()>>>,
+    saved_runs: Vec<crate::SavedRuns>,
     #[cfg(test)]
     backlog: Arc<Backlog>,
     _lock: File,
@@ -216,10 +217,16 @@ impl DiskStore {
             borrowing,
             pool,
             writer: Mutex::new(Some(writer)),
+            saved_runs: recovered.saved,
             #[cfg(test)]
             backlog,
             _lock: lock,
         })
+    }
+
+    /// What this start has cut off behind a lost write, oldest first.
+    pub fn saved_runs(&self) -> &[crate::SavedRuns] {
+        &self.saved_runs
     }
 
     pub(super) fn reader(&self) -> &Reader {

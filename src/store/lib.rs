@@ -43,7 +43,7 @@ pub use format::{dump, loose_file};
 pub use index::{PREALLOCATED_BYTES, tells_of_shortage};
 pub use read::scrub::{ScrubCursor, ScrubStep, SuspectRun};
 pub use reclaim::spare;
-pub use recovery::salvage::TRUNCATED;
+pub use recovery::salvage::{SavedRuns, TRUNCATED};
 pub use recovery::{backup, moment};
 
 use bytes::Bytes;

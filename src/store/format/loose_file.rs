@@ -107,8 +107,10 @@ impl LooseFile {
     }
 }
 
+/// The seed of a file whose header is broken.
+///
 /// A client's record can look like a group, except at the start of the file. So later groups must all agree.
-fn seed_of_groups(file: &Arc<dyn DiskFile>, file_id: u64) -> Result<Option<Seed>, StoreError> {
+pub(crate) fn seed_of_groups(file: &Arc<dyn DiskFile>, file_id: u64) -> Result<Option<Seed>, StoreError> {
     let mut walked = Walked::new(Arc::clone(file), Seed { file_id, salt: 0 })?;
     let mut agreed = None;
     for position in (FILE_HEADER_BYTES as u64..walked.length).step_by(BLOCK_BYTES) {

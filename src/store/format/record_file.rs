@@ -63,16 +63,26 @@ impl Seed {
     ///
     /// A CRC is linear. So the error that the salt 0 leaves can be run backwards, to the place of the salt.
     pub(crate) fn fitting(file_id: u64, position: u64, header: &[u8]) -> Option<Self> {
-        const POLYNOMIAL: u32 = 0x82F6_3B78;
         const SALT_AND_POSITION_BYTES: usize = 16;
 
         let (crc, covered) = header.get(..GROUP_HEADER_BYTES)?.strip_prefix(&GROUP_MAGIC)?.split_first_chunk()?;
         let mut error = u32::from_le_bytes(*crc) ^ Self { file_id, salt: 0 }.checksum(position, covered);
-        for _ in 0..8 * (SALT_AND_POSITION_BYTES + covered.len()) {
-            error = if error >> 31 == 1 { (error ^ POLYNOMIAL) << 1 | 1 } else { error << 1 };
+        for _ in 0..SALT_AND_POSITION_BYTES + covered.len() {
+            error = one_byte_earlier(error);
         }
         Some(Self { file_id, salt: error.into() })
     }
+
+    /// Whether both give the same checksums, as a file's seed and the one from [`Self::fitting`] do.
+    pub(crate) fn is_like(self, other: Self) -> bool {
+        self.start(0) == other.start(0)
+    }
+}
+
+/// Takes the difference of two CRC-32C. Returns what it was one byte earlier, if that byte was the same in both.
+pub(crate) fn one_byte_earlier(difference: u32) -> u32 {
+    const POLYNOMIAL: u32 = 0x82F6_3B78;
+    (0..8).fold(difference, |bits, _| if bits >> 31 == 1 { (bits ^ POLYNOMIAL) << 1 | 1 } else { bits << 1 })
 }
 
 /// What a record file is for. Each kind has its own range of ids, so the id tells the kind.

@@ -23,8 +23,19 @@ pub(crate) struct Walked {
     pub length: u64,
     /// Whether a read has failed because the bytes are gone for good.
     pub has_lost_part: bool,
+    pub on_loss: OnLoss,
     window: Bytes,
     window_start: u64,
+}
+
+/// What a read does that meets lost bytes.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum OnLoss {
+    Fail,
+    /// Fails, and names the way past them.
+    AdviseRepair,
+    /// Returns zeros for the lost blocks. Their groups and runs then count as broken.
+    ReadZeros,
 }
 
 /// A group that was read from a file.
@@ -62,13 +73,21 @@ pub(crate) fn follows(header: &GroupHeader, cursor: &Cursor) -> bool {
 /// Whether the file has an intact header, but that of another record file.
 pub(crate) fn is_other_file(file: &dyn DiskFile, seed: Seed) -> bool {
     let header = file.read_at(0, FILE_HEADER_BYTES).ok().and_then(|bytes| FileHeader::decode(&bytes).ok());
-    header.is_some_and(|header| header.seed != seed)
+    header.is_some_and(|header| !header.seed.is_like(seed))
 }
 
 impl Walked {
     pub(crate) fn new(file: Arc<dyn DiskFile>, seed: Seed) -> Result<Self, StoreError> {
         let length = file.len().map_err(|error| failed(seed.file_id, &error))?;
-        Ok(Walked { file, seed, length, has_lost_part: false, window: Bytes::new(), window_start: 0 })
+        Ok(Walked {
+            file,
+            seed,
+            length,
+            has_lost_part: false,
+            on_loss: OnLoss::Fail,
+            window: Bytes::new(),
+            window_start: 0,
+        })
     }
 
     fn failed(&self, error: &io::Error) -> StoreError {
@@ -84,13 +103,40 @@ impl Walked {
             // Frees the old window first, so that only one is in memory.
             self.window = Bytes::new();
             self.window_start = position;
-            let read = self.file.read_at(position, available as usize);
-            self.has_lost_part |= read.as_ref().is_err_and(is_loss);
+            let read = match self.file.read_at(position, available as usize) {
+                Err(error) if is_loss(&error) => self.meet_loss(error, position, position + available),
+                read => read,
+            };
             self.window = read.map_err(|error| failed(self.seed.file_id, &error))?;
         }
         let start = ((position - self.window_start) as usize).min(self.window.len());
         let end = (start + length).min(self.window.len());
         Ok(self.window.get(start..end).unwrap_or_default())
+    }
+
+    fn meet_loss(&mut self, error: io::Error, position: u64, end: u64) -> io::Result<Bytes> {
+        self.has_lost_part = true;
+        match self.on_loss {
+            OnLoss::Fail => Err(error),
+            OnLoss::AdviseRepair => Err(io::Error::other(format!(
+                "{error}. If that error stays, `ottla store repair` goes on without the unreadable blocks"
+            ))),
+            OnLoss::ReadZeros => self.read_by_blocks(position, end),
+        }
+    }
+
+    fn read_by_blocks(&self, mut position: u64, end: u64) -> io::Result<Bytes> {
+        let mut bytes = Vec::new();
+        while position < end {
+            let length = (padded(position + 1).min(end) - position) as usize;
+            match self.file.read_at(position, length) {
+                Ok(block) => bytes.extend_from_slice(&block),
+                Err(error) if is_loss(&error) => bytes.resize(bytes.len() + length, 0),
+                Err(error) => return Err(error),
+            }
+            position += length as u64;
+        }
+        Ok(bytes.into())
     }
 
     /// Lets the next reads find these bytes at `position`, whatever the file has there.

@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::moment;
 use crate::folder::{OpenError, PROPERTIES, lock, read_or_make_properties};
+use crate::format::loose_file::seed_of_groups;
 use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, Seed, file_id_of, file_name, owner_of};
 use crate::format::walk::{Cursor, Walked};
 use crate::index::copy;
@@ -643,11 +644,13 @@ fn written_end(disk: &Folder, file_id: u64) -> io::Result<(u64, Option<u64>)> {
     let mut ended_at = None;
     loop {
         let file = disk.open_for_read(&name, Through::Device)?;
-        let header = FileHeader::decode(&file.read_at(0, FILE_HEADER_BYTES)?);
-        let seed = header.as_ref().map_or(Seed { file_id, salt: 0 }, |header| header.seed);
-        let found = Walked::new(file, seed).and_then(|mut walked| match header {
-            Ok(_) => end_of_groups(&mut walked),
-            Err(_) => Ok((0, None, walked.holds_anything(FILE_HEADER_BYTES as u64)?)),
+        let seed = match FileHeader::decode(&file.read_at(0, FILE_HEADER_BYTES)?) {
+            Ok(header) => Some(header.seed),
+            Err(_) => seed_of_groups(&file, file_id).map_err(io::Error::other)?,
+        };
+        let found = Walked::new(file, seed.unwrap_or(Seed { file_id, salt: 0 })).and_then(|mut walked| match seed {
+            Some(_) => end_of_groups(&mut walked),
+            None => Ok((0, None, walked.holds_anything(FILE_HEADER_BYTES as u64)?)),
         });
 
         let (end, next_sequence, is_damaged) = found.map_err(io::Error::other)?;

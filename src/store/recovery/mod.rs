@@ -1,6 +1,6 @@
 //! Finds the end of the log at every start. Reads the record files from the position that the index knows, and applies the groups that it finds there.
 //!
-//! Everything after the first broken group is cut off, in all partitions and files, and [`salvage`] saves what is intact of it.
+//! [`correction`] undoes a flipped bit first. Everything after the first broken group is cut off, in all partitions and files, and [`salvage`] saves what is intact of it.
 //! The exception: a later group says that the broken one was on stable
 //! storage. Then it is damage: nothing is cut or written, and the store opens read-only. The index never proves what a record file contains.
 //! Every step can be repeated, so a crash during recovery does no harm.
@@ -9,6 +9,7 @@ pub mod backup;
 mod catch_up;
 #[cfg(test)]
 mod catch_up_tests;
+mod correction;
 pub mod moment;
 #[cfg(test)]
 mod moment_tests;
@@ -22,15 +23,17 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::StoreError;
+use super::format::loose_file::seed_of_groups;
 use super::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, Seed, file_id_of, file_name, padded};
-use super::format::walk::{Cursor, ReadGroup, Walked, failed, follows, is_other_file};
+use super::format::walk::{Cursor, OnLoss, ReadGroup, Walked, failed, follows, is_other_file};
 use super::index::apply::Applier;
 use super::index::values::Position;
+use super::io::errors::is_loss;
 use super::io::{BLOCK_BYTES, Disk, Through};
 use super::options::StoreOptions;
 use super::write::end_mark::EndMark;
 use super::write::writer::{Current, LogEnd};
-use salvage::Salvage;
+use salvage::{Salvage, SavedRuns};
 
 /// Where the log of a new store begins.
 const BEGINNING: Cursor = Cursor { file_id: 0, position: 0, sequence: 1, group_crc: 0 };
@@ -49,6 +52,7 @@ pub(super) struct Recovered {
     pub leftovers: Vec<u64>,
     /// Set if synced bytes are broken. Then the store must not write.
     pub damage: Option<StoreError>,
+    pub saved: Vec<SavedRuns>,
 }
 
 pub(super) struct Recovery<'a> {
@@ -109,6 +113,9 @@ impl<'a> Recovery<'a> {
             self.protect_moved_files(&moved_file_ids)?;
         }
         let checkpoint = indexed.as_ref().map_or(BEGINNING, cursor_at);
+        if !self.clean {
+            self.correct_groups(&file_ids, checkpoint)?;
+        }
         let (mut cursor, lost_groups) = self.catch_up(&file_ids, checkpoint)?;
 
         // The index keeps the salt of a missing file, so a new one must not take its id.
@@ -174,9 +181,9 @@ impl<'a> Recovery<'a> {
             }
             !self.options.cut_damage
         });
-        let (mut current, mut leftovers) = (None, Vec::new());
+        let (mut current, mut leftovers, mut saved) = (None, Vec::new(), Vec::new());
         if damage.is_none() {
-            self.salvage(&file_ids, &cursor)?;
+            saved = self.salvage(&file_ids, &cursor)?;
             leftovers = self.settle_moved_files(&moved_file_ids)?;
             if lacks_files {
                 for file_id in leftovers.drain(..) {
@@ -191,7 +198,7 @@ impl<'a> Recovery<'a> {
                 None => None,
             };
         }
-        Ok(Recovered { end, next_file_id, next_moved_file_id, current, groups_applied, leftovers, damage })
+        Ok(Recovered { end, next_file_id, next_moved_file_id, current, groups_applied, leftovers, damage, saved })
     }
 
     /// Opens a file to read its groups. Syncs it first, and then reads from the device. So recovery uses no data that exists only in the page cache after a
@@ -204,19 +211,29 @@ impl<'a> Recovery<'a> {
             self.settled.lock().insert(file_id);
         }
         let mut walked = Walked::new(file, Seed { file_id, salt: 0 })?;
+        walked.on_loss = self.on_loss();
         walked.seed.salt = match self.applier.salt(file_id) {
             Some(salt) => salt,
-            None => {
-                let header = walked.read(0, FILE_HEADER_BYTES)?;
-                let header = FileHeader::decode(header).and_then(|header| match header {
-                    FileHeader { store_id, seed } if store_id == self.store_id && seed.file_id == file_id => Ok(header),
-                    _ => Err("it belongs to another store or is another file renamed".to_owned()),
-                });
-                let damaged = |what| StoreError::Damaged { file: file_name(file_id), position: 0, what };
-                header.map_err(damaged)?.seed.salt
-            }
+            None => self.own_seed(&mut walked)?.salt,
         };
         Ok(walked)
+    }
+
+    /// A start must not give up on a block, because the error may pass.
+    fn on_loss(&self) -> OnLoss {
+        if self.options.cut_damage { OnLoss::ReadZeros } else { OnLoss::AdviseRepair }
+    }
+
+    /// The seed of a file that the index does not know.
+    fn own_seed(&self, walked: &mut Walked) -> Result<Seed, StoreError> {
+        let file_id = walked.seed.file_id;
+        let damaged = |what| StoreError::Damaged { file: file_name(file_id), position: 0, what };
+        match FileHeader::decode(walked.read(0, FILE_HEADER_BYTES)?) {
+            Ok(FileHeader { store_id, seed }) if store_id == self.store_id && seed.file_id == file_id => Ok(seed),
+            Ok(_) => Err(damaged("it belongs to another store or is another file renamed".to_owned())),
+            // The groups still count only if they continue the log.
+            Err(what) => seed_of_groups(&walked.file, file_id)?.ok_or_else(|| damaged(what)),
+        }
     }
 
     /// Opens the file with the index's position. Recovery would cut another one that has its name.
@@ -308,6 +325,7 @@ impl<'a> Recovery<'a> {
                         .open_for_read(&file_name(*file_id), Through::Cache)
                         .map_err(|e| failed(*file_id, &e))?;
                     let mut walked = Walked::new(file, Seed { file_id: *file_id, salt: 0 })?;
+                    walked.on_loss = self.on_loss();
                     if walked.holds_anything(start)? {
                         return Ok(Some(error));
                     }
@@ -319,9 +337,9 @@ impl<'a> Recovery<'a> {
     }
 
     /// Saves the intact runs after the end of the log. If that fails, the only copy of acknowledged ones stays.
-    fn salvage(&self, file_ids: &BTreeSet<u64>, end: &Cursor) -> Result<(), StoreError> {
+    fn salvage(&self, file_ids: &BTreeSet<u64>, end: &Cursor) -> Result<Vec<SavedRuns>, StoreError> {
         if !self.has_groups_after_end && !self.options.cut_damage {
-            return Ok(());
+            return Ok(Vec::new());
         }
 
         let mut salvage = Salvage::new(&self.options.path, &self.applier.table, end.sequence);
@@ -329,7 +347,7 @@ impl<'a> Recovery<'a> {
             let file = file_name(*file_id);
             let start = if *file_id == end.file_id { end.position } else { FILE_HEADER_BYTES as u64 };
             match self.open(*file_id).and_then(|mut walked| salvage.save(&mut walked, start)) {
-                // Without a file's header, nothing tells which of its bytes are intact.
+                // The file has no group of this store.
                 Ok(()) | Err(StoreError::Damaged { .. }) => {}
                 Err(error) if end.sequence < self.acknowledged_below && !self.options.may_lose_records() => {
                     let what = format!(
@@ -340,7 +358,7 @@ impl<'a> Recovery<'a> {
                 Err(error) => tracing::warn!(%error, file, "cannot save the records behind an incomplete write"),
             }
         }
-        Ok(())
+        Ok(salvage.saved)
     }
 
     /// Says which files with live records are missing. Their readers get an error, and everything else is served.
@@ -493,8 +511,14 @@ fn cursor_after(cursor: &Cursor, group: &ReadGroup) -> Cursor {
 /// Damage if the file has less than the index knows. The index is flushed only after the record files are on stable storage.
 fn lost_end(walked: &mut Walked, indexed: &Cursor) -> Result<Option<StoreError>, StoreError> {
     let last_block = indexed.position.saturating_sub(BLOCK_BYTES as u64);
-    if last_block < FILE_HEADER_BYTES as u64 || walked.read(last_block, BLOCK_BYTES)?.iter().any(|byte| *byte != 0) {
+    if last_block < FILE_HEADER_BYTES as u64 {
         return Ok(None);
+    }
+    match walked.file.read_at(last_block, BLOCK_BYTES) {
+        Ok(block) if block.iter().all(|byte| *byte == 0) => {}
+        Err(error) if !is_loss(&error) => return Err(failed(indexed.file_id, &error)),
+        // The index knows the runs in a bad sector, so they are ordinary damaged ones.
+        _ => return Ok(None),
     }
     // Records may end with zeros, too. The groups tell.
     let mut position = FILE_HEADER_BYTES as u64;

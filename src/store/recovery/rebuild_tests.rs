@@ -343,7 +343,7 @@ fn a_backup_of_a_store_in_use_has_everything_from_before_it() {
 }
 
 #[test]
-fn a_backup_fails_if_the_beginning_of_the_newest_file_is_damaged() {
+fn a_backup_needs_the_first_group_of_the_newest_file_but_not_its_header() {
     for position in [10, BLOCK_BYTES + 10] {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("log");
@@ -356,8 +356,16 @@ fn a_backup_fails_if_the_beginning_of_the_newest_file_is_damaged() {
         let mut bytes = fs::read(path.join("records/1.rec")).expect("read");
         bytes[position] ^= 1;
         fs::write(path.join("records/1.rec"), bytes).expect("write");
-        let error = backup::back_up(&path, &folder.path().join("backup"), &[], &[]).expect_err("refused");
-        assert!(error.to_string().contains("1.rec is damaged"), "{error}");
+        let to = folder.path().join("backup");
+        let result = backup::back_up(&path, &to, &[], &[]);
+
+        if position < BLOCK_BYTES {
+            result.expect("a backup");
+            assert_eq!(open(&to).partitions().expect("partitions").len(), 2);
+        } else {
+            let error = result.expect_err("refused");
+            assert!(error.to_string().contains("1.rec is damaged"), "{error}");
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Saves the intact runs that recovery cuts off. They may be the only copy of acknowledged records.
 //!
-//! They cannot stay in the log: the lost group may have had records of the same partitions and transactions. So they go
-//! to `truncated/TOPIC_ID-PARTITION/`, in the format of Kafka's segments.
+//! They cannot simply stay in the log: the lost group may have had records of the same partitions and transactions. So
+//! they go to `truncated/TOPIC_ID-PARTITION/`, in the format of Kafka's segments. A repair appends them again where that
+//! is safe (`log/saved_runs.rs`).
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -19,6 +20,13 @@ use crate::{LocalId, StoreError, spare};
 /// In the log directory, for records that a log has given up.
 pub const TRUNCATED: &str = "truncated";
 
+/// A file in [`TRUNCATED`] with runs of one partition, in the order in which they were written.
+#[derive(Clone, Debug)]
+pub struct SavedRuns {
+    pub local_id: LocalId,
+    pub path: PathBuf,
+}
+
 struct IntactRun {
     base_offset: i64,
     position: u64,
@@ -30,12 +38,13 @@ pub(super) struct Salvage<'a> {
     /// The first group that is cut.
     from_sequence: u64,
     partitions: BTreeMap<LocalId, TopicIdPartition>,
+    pub saved: Vec<SavedRuns>,
 }
 
 impl<'a> Salvage<'a> {
     pub(super) fn new(log_dir: &'a Path, table: &Table, from_sequence: u64) -> Self {
         let partitions = table.values().into_iter().map(|(local_id, value)| (local_id, value.id)).collect();
-        Self { log_dir, from_sequence, partitions }
+        Self { log_dir, from_sequence, partitions, saved: Vec::new() }
     }
 
     /// Saves the runs of one record file from byte `start` on. A repetition writes the same files.
@@ -50,7 +59,8 @@ impl<'a> Salvage<'a> {
         if !spare::has_free(self.log_dir, 2 * bytes) {
             return Err(failed(format!("it needs {} bytes of free space", 2 * bytes)));
         }
-        self.write(walked, &runs).map_err(|error| failed(error.to_string()))?;
+        let saved = self.write(walked, &runs).map_err(|error| failed(error.to_string()))?;
+        self.saved.extend(saved);
 
         tracing::warn!(
             file = file_name(walked.seed.file_id),
@@ -93,8 +103,8 @@ impl<'a> Salvage<'a> {
         Ok(runs)
     }
 
-    fn write(&self, walked: &mut Walked, runs: &BTreeMap<LocalId, Vec<IntactRun>>) -> io::Result<()> {
-        let mut unsynced = Vec::new();
+    fn write(&self, walked: &mut Walked, runs: &BTreeMap<LocalId, Vec<IntactRun>>) -> io::Result<Vec<SavedRuns>> {
+        let (mut saved, mut unsynced) = (Vec::new(), Vec::new());
         for (local_id, runs) in runs {
             let folder = self.folder_of(*local_id);
             let base_offset = runs.first().map_or(0, |run| run.base_offset);
@@ -103,13 +113,15 @@ impl<'a> Salvage<'a> {
             fs::create_dir_all(&folder)?;
             let mut file = File::create(&path)?;
             for run in runs {
-                file.write_all(&walked.file.read_at(run.position, run.length_bytes)?)?;
+                file.write_all(walked.read(run.position, run.length_bytes).map_err(io::Error::other)?)?;
             }
+            saved.push(SavedRuns { local_id: *local_id, path: path.clone() });
             unsynced.extend([path, folder]);
         }
 
         unsynced.extend([self.log_dir.join(TRUNCATED), self.log_dir.to_owned()]);
-        unsynced.iter().try_for_each(|path| File::open(path)?.sync_all())
+        unsynced.iter().try_for_each(|path| File::open(path)?.sync_all())?;
+        Ok(saved)
     }
 
     fn folder_of(&self, local_id: LocalId) -> PathBuf {

@@ -27,6 +27,8 @@ struct Inode {
     stable_length: u64,
     /// Pages that differ between the two. A sync writes them.
     dirty: BTreeSet<u64>,
+    /// Pages whose reads fail.
+    unreadable: BTreeSet<u64>,
 }
 
 /// Faults that will happen.
@@ -147,6 +149,15 @@ impl SimDisk {
             }
         }
         content
+    }
+
+    /// Lets each read fail that includes the block with this byte, as a bad sector does.
+    pub fn break_sector(&self, name: &str, position: u64) {
+        let mut state = self.0.lock();
+        let number = state.names.get(name).copied();
+        if let Some(inode) = number.and_then(|number| state.inodes.get_mut(&number)) {
+            inode.unreadable.insert(position / BLOCK_BYTES as u64);
+        }
     }
 
     /// Creates a file that is also on the medium.
@@ -419,6 +430,9 @@ impl DiskFile for SimFile {
             let at = position + done as u64;
             let (number, within) = (at / BLOCK_BYTES as u64, at as usize % BLOCK_BYTES);
             let count = (BLOCK_BYTES - within).min(length - done);
+            if inode.unreadable.contains(&number) {
+                return Err(rustix::io::Errno::IO.into());
+            }
             match inode.pages.get(&number) {
                 Some(page) => buffer[done..done + count].copy_from_slice(&page[within..within + count]),
                 None => buffer[done..done + count].fill(0),

@@ -51,7 +51,7 @@ impl EndMark {
         let log_dir = &options.path;
         let path = log_dir.join(FILE);
         // An earlier file with the same name may be longer, and still lack the marked groups.
-        let is_replaced = |seed: Seed| salt_of(seed.file_id).is_some_and(|salt| salt != seed.salt);
+        let is_replaced = |seed: Seed| salt_of(seed.file_id).is_some_and(|salt| !seed.is_like(Seed { salt, ..seed }));
         let lacks = |(sequence, seed): (u64, Seed)| sequence > end.sequence || is_replaced(seed);
         let is_lost = match fs::read(&path) {
             // A new directory, a backup and an older version have no mark. But nobody counts on their newest writes.

@@ -1,6 +1,8 @@
 //! Bytes that have changed on the disk. The store reports them, and never serves or cuts what it should not.
 
 use super::*;
+use crate::format::record_file::{ENTRY_HEADER_BYTES, GROUP_HEADER_BYTES};
+use crate::sim::store_model::BATCH_HEADER_BYTES;
 
 /// The position of `wanted` in `content`.
 fn find(content: &[u8], wanted: &[u8]) -> usize {
@@ -88,6 +90,95 @@ fn no_flipped_bit_panics_or_passes() {
         let cut = now.len() < used && !last_group;
         assert!(!cut, "bit {bit} cut synced bytes");
     }
+}
+
+/// A crashed store with one group for its partition and four for its appends, none of them in a checkpoint.
+fn crashed_with_four_appends(seed: u64) -> (Written, LocalId) {
+    let mut written = Written::new(seed);
+    let id = written.create();
+    (0..4).for_each(|_| written.append(id, 300));
+    written.crash();
+    (written, id)
+}
+
+#[test]
+fn a_flipped_bit_in_a_header_or_a_directory_costs_nothing() {
+    // The magic number, the checksum, the sequence number, a length, and the directory's first and last byte.
+    for at in [0, 5, 8, 24, 64, 119] {
+        // The file's first group, one in the middle, and the last one.
+        for block in [1, 3, 5] {
+            let (mut written, _) = crashed_with_four_appends(10);
+            let name = written.newest_file();
+            let intact = written.life.disk.content(&name);
+            let mut damaged = intact.clone();
+            damaged[block * BLOCK_BYTES + at] ^= 16;
+            written.life.disk.put(&name, &damaged);
+
+            written.reopen();
+            assert_eq!(written.store().health(), Health::Writable, "byte {at} of block {block}");
+            assert_eq!(observe(written.store(), &written.life.runtime).expect("all there"), written.life.model);
+            assert!(intact.starts_with(&written.life.disk.content(&name)), "the file is corrected");
+        }
+    }
+}
+
+#[test]
+fn the_log_goes_on_in_a_new_file_whose_header_is_lost() {
+    let (mut written, id) = Written::with_two_files(11);
+    written.append(id, 100);
+    written.crash();
+    let name = written.newest_file();
+    let mut content = written.life.disk.content(&name);
+    content[..BLOCK_BYTES].fill(0);
+    written.life.disk.put(&name, &content);
+
+    for _ in 0..2 {
+        written.reopen();
+        assert_eq!(observe(written.store(), &written.life.runtime).expect("all there"), written.life.model);
+        written.append(id, 100);
+        written.life.runtime.block_on(written.store().close()).expect("close");
+        written.crash();
+    }
+}
+
+#[test]
+fn only_a_repair_gives_up_a_bad_sector_and_it_saves_the_runs_behind_it() {
+    let (mut written, id) = crashed_with_four_appends(12);
+    let name = written.newest_file();
+    let content = written.life.disk.content(&name);
+    written.life.disk.break_sector(&name, 3 * BLOCK_BYTES as u64);
+    let mut open = |cut_damage| {
+        let options = options(&written.life.folder.path().join("log"), &mut written.life.random);
+        let disk = written.life.disk.clone();
+        DiskStore::open_with(StoreOptions { cut_damage, ..options }, || Ok(Arc::new(disk)))
+    };
+
+    let error = open(false).err().expect("refused").to_string();
+    assert!(error.contains("ottla store repair"), "{error}");
+    let store = open(true).expect("a repair");
+    assert_eq!(store.partitions().expect("partitions")[0].log_end_offset, 1);
+
+    let [saved] = store.saved_runs() else { panic!("{:?}", store.saved_runs()) };
+    let run_in = |block: usize| {
+        let run_and_padding = &content[block * BLOCK_BYTES + GROUP_HEADER_BYTES + ENTRY_HEADER_BYTES..];
+        &run_and_padding[..BATCH_HEADER_BYTES + 300]
+    };
+    assert_eq!(saved.local_id, id);
+    assert_eq!(std::fs::read(&saved.path).expect("the file"), [run_in(4), run_in(5)].concat());
+}
+
+#[test]
+fn a_bad_sector_just_before_the_checkpoint_fails_only_its_readers() {
+    let mut written = Written::new(13);
+    let id = written.create();
+    (0..2).for_each(|_| written.append(id, 300));
+    written.life.runtime.block_on(written.store().close()).expect("close");
+    written.crash();
+    written.life.disk.break_sector(&written.newest_file(), 3 * BLOCK_BYTES as u64);
+
+    written.reopen();
+    written.append(id, 300);
+    assert_eq!([0, 1, 2].map(|offset| written.read(id, offset).is_ok()), [true, false, true]);
 }
 
 fn copy_folder(from: &Path, to: &Path) {

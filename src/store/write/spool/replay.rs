@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 use super::{DRAIN_WAIT, MOST_SLOTS, SLOT_BYTES, place_in};
 use crate::StoreError;
 use crate::folder::{SPOOL, has_spool_mark, unmark_spool};
-use crate::format::loose_file::Contents;
+use crate::format::loose_file::{Contents, seed_of_groups};
 use crate::format::new_file::aligned;
 use crate::format::record_file::{
     ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, GROUP_HEADER_BYTES, GroupHeader, Seed,
     file_id_of, file_name, padded,
 };
-use crate::format::walk::{Cursor, ReadGroup, Walked};
+use crate::format::walk::{Cursor, OnLoss, ReadGroup, Walked};
+use crate::io::errors::is_loss;
 use crate::io::{BLOCK_BYTES, Disk, DiskFile, Folder, Through, WriteMode};
 
 /// The salt of a record file, if the index knows it.
@@ -47,8 +48,13 @@ impl Slot {
         let Some((file_id, position)) = place_in(&header) else { return Ok(None) };
         let Some(file) = if_found(open(&file_name(file_id)))? else { return Ok(None) };
         // The recovery goes on in a file whose header is damaged, so that file needs its groups too.
-        let own_seed = FileHeader::decode(&file.read_at(0, FILE_HEADER_BYTES)?).ok().map(|header| header.seed);
-        let Some(seed) = own_seed.or_else(|| Some(Seed { file_id, salt: salt_of(file_id)? })) else { return Ok(None) };
+        let own_seed =
+            FileHeader::decode(&read_unless_lost(&*file, 0, FILE_HEADER_BYTES)?).ok().map(|header| header.seed);
+        let seed = match own_seed.or_else(|| Some(Seed { file_id, salt: salt_of(file_id)? })) {
+            None => seed_of_groups(&file, file_id).map_err(io::Error::other)?,
+            known => known,
+        };
+        let Some(seed) = seed else { return Ok(None) };
         let mut walked = Walked::new(file.clone(), seed).map_err(io::Error::other)?;
         let mut bytes = Vec::new();
         while let Some(group_position) = position.checked_add(bytes.len() as u64)
@@ -130,8 +136,10 @@ impl Slot {
 
     /// The parts that the record file does not have, with their positions.
     fn lacking(&self) -> io::Result<Vec<(u64, Bytes)>> {
-        let stored = self.file.read_at(self.position, self.bytes.len())?;
-        let mut stored = stored.chunks(BLOCK_BYTES);
+        let mut file = Walked::new(self.file.clone(), self.seed).map_err(io::Error::other)?;
+        // A write gives a bad sector a new place.
+        file.on_loss = OnLoss::ReadZeros;
+        let mut stored = file.read(self.position, self.bytes.len()).map_err(io::Error::other)?.chunks(BLOCK_BYTES);
         let lacks: Vec<bool> = self.bytes.chunks(BLOCK_BYTES).map(|block| stored.next() != Some(block)).collect();
         let (mut parts, mut from) = (Vec::new(), 0);
         for alike in lacks.chunk_by(|one, next| one == next) {
@@ -168,6 +176,11 @@ fn whole_group(
     let file_id = walked.seed.file_id;
     let cursor = Cursor { file_id, position, sequence: header.sequence, group_crc: header.previous_crc };
     Ok(walked.group(&cursor, 0).map_err(io::Error::other)?.map(|group| (bytes, group)))
+}
+
+/// Returns nothing for a bad sector.
+fn read_unless_lost(file: &dyn DiskFile, position: u64, length: usize) -> io::Result<Bytes> {
+    file.read_at(position, length).or_else(|error| if is_loss(&error) { Ok(Bytes::new()) } else { Err(error) })
 }
 
 fn if_found<T>(opened: io::Result<T>) -> io::Result<Option<T>> {
@@ -216,7 +229,10 @@ pub(crate) fn replay(disk: &dyn Disk, path: &Path, salt_of: SaltOf<'_>, on_loss:
         }
         Ok(())
     });
-    replayed.map_err(|error| StoreError::Io { file: SPOOL.into(), what: error.to_string() })
+    replayed.map_err(|error| {
+        let advice = ". If that error stays, move this file to a safe place, and run `ottla store repair`";
+        StoreError::Io { file: SPOOL.into(), what: format!("{error}{}", if is_loss(&error) { advice } else { "" }) }
+    })
 }
 
 /// After [`replay`]. That skips the groups of missing record files, so a start must first know that it needs none of those.
