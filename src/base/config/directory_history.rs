@@ -165,6 +165,10 @@ pub enum Mark {
     Restored,
     /// The same if it may have lost writes that the node's other directories rely on.
     LostWrites,
+    /// Beside it: a repair has kept later writes, so the directory's own logs do not end at one moment either.
+    KeptLaterWrites,
+    /// The cluster's upgrade is finalised, so it moves groups back whose records are lost.
+    NotesLostTails,
     /// A single node has not stored yet that it fences the members of groups, after a power failure or a restore.
     FencesAfterPowerFailure,
     FencesAfterRestore,
@@ -177,7 +181,7 @@ pub enum Mark {
 }
 
 impl Mark {
-    pub const BACKED_UP: [Self; 2] = [Self::UsedWithoutNodes, Self::LostDirectory];
+    pub const BACKED_UP: [Self; 3] = [Self::UsedWithoutNodes, Self::LostDirectory, Self::KeptLaterWrites];
 
     fn name(self) -> &'static str {
         match self {
@@ -188,6 +192,8 @@ impl Mark {
             Self::Joinable => "joinable",
             Self::Restored => "restored",
             Self::LostWrites => "lost-writes",
+            Self::KeptLaterWrites => "kept-later-writes",
+            Self::NotesLostTails => "notes-lost-tails",
             Self::FencesAfterPowerFailure => "fences-after-power-failure",
             Self::FencesAfterRestore => "fences-after-restore",
             Self::LostDirectory => "lost-directory",

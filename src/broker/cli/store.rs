@@ -14,6 +14,7 @@ use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
 use crate::config::meta_properties::{self, LAST_RUN};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, kafka_folder};
 use crate::log::repair::{remove_damaged, unplaced_batches};
+use crate::log::saved_runs::SavedLogs;
 use crate::replica::clock_jumps;
 use crate::replica::manager::newest_copies::SavedNotes;
 use crate::replica::rows;
@@ -219,7 +220,8 @@ fn mark_copies(originals: &[PathBuf], copies: &[PathBuf], notes: &[SavedNotes]) 
     for mark in directory_history::Mark::BACKED_UP {
         pairs().try_for_each(|(from, to)| mark.put(to, mark.is_in(from)))?;
     }
-    if may_be_from_different_times(originals) {
+    let has_kept_later_writes = originals.iter().any(|path| directory_history::Mark::KeptLaterWrites.is_in(path));
+    if has_kept_later_writes || may_be_from_different_times(originals) {
         copies.iter().try_for_each(|copy| directory_history::Mark::LostWrites.put(copy, true))?;
     }
     copies.iter().try_for_each(|copy| backup_manifest::write(copy))
@@ -425,9 +427,7 @@ fn check(path: &Path) -> Result<u8, String> {
     let broken = find(&store)?;
     if let Some(reason) = &lost_writes {
         println!("{}: the disk has lost writes that it had confirmed: {reason}", path.display());
-        println!(
-            "A broker can only read from this folder. `ottla store repair` keeps what came before the lost writes."
-        );
+        println!("A broker can only read from this folder. `ottla store repair` removes the lost writes.");
     } else {
         close(&store)?;
     }
@@ -495,12 +495,15 @@ fn repair(path: &Path, options: RepairOptions) -> Result<u8, String> {
     }
     if lost_writes {
         println!(
-            "{}: the disk has lost writes that it had confirmed. Everything that was written after them will be removed.",
+            "{}: the disk has lost writes that it had confirmed. Later records stay where that is safe, and the others go to truncated/. Both need twice their size in free space: without it, they are removed.",
             path.display()
         );
-        println!("After that, each partition ends with its last record before the loss:");
+        println!("Each partition is complete up to its last record before the loss:");
         for row in &before {
-            println!("  topic id {} partition {}: at offset {}", row.id.topic_id, row.id.partition, row.log_end_offset);
+            println!(
+                "  topic id {} partition {}: below offset {}",
+                row.id.topic_id, row.id.partition, row.log_end_offset
+            );
         }
         println!("If other disks or brokers have a copy, restore from there instead.");
     }
@@ -513,7 +516,7 @@ fn repair(path: &Path, options: RepairOptions) -> Result<u8, String> {
             drop(store);
             cut_at_loss(path)?
         }
-        false => store,
+        false => Arc::new(store),
     };
     finish(path, store, &broken, &dead, lost_writes, options)
 }
@@ -537,7 +540,7 @@ fn go_on_without(path: &Path, options: RepairOptions, error: &str) -> Result<u8,
 
 /// Opens the store without what follows a loss. That removes the signs of the loss, and the repair may be interrupted
 /// afterwards. So the notes come first.
-fn cut_at_loss(path: &Path) -> Result<DiskStore, String> {
+fn cut_at_loss(path: &Path) -> Result<Arc<DiskStore>, String> {
     spare::prepare_start(path);
     directory_history::Mark::LostWrites.put(path, true).map_err(|error| {
         let path = path.display();
@@ -546,10 +549,46 @@ fn cut_at_loss(path: &Path) -> Result<DiskStore, String> {
     remove_manifest(path)?;
 
     // The mark stays if this fails, because a part may be cut already.
-    let store = open(path, true)?;
+    let store = Arc::new(open(path, true)?);
     store.mark_repaired().map_err(|error| error.to_string())?;
     block_on(store.note_lost_ends())?.map_err(|error| error.to_string())?;
+
+    if let Err(error) = keep_later_records(&store) {
+        // They are still in their files, and the logs have their notes.
+        eprintln!("ottla: {}: cannot keep all records that were written after the loss: {error}", path.display());
+    }
     Ok(store)
+}
+
+/// Appends the records behind a lost write to their logs again.
+fn keep_later_records(store: &Arc<DiskStore>) -> Result<(), Box<dyn std::error::Error>> {
+    let path = store.path();
+    if store.saved_runs().is_empty() {
+        return Ok(());
+    }
+    // A group's later commit may be beyond the end of a log, and it would skip the next records there.
+    if !directory_history::Mark::NotesLostTails.is_in(path) {
+        println!(
+            "{}: this is a backup, or its upgrade is not finalised, so all partitions end at the loss.",
+            path.display()
+        );
+        return Ok(());
+    }
+    let logs = SavedLogs::open(store.clone(), store.saved_runs())?;
+    if logs.have_transactions()? {
+        println!(
+            "{}: the lost writes may have had parts of transactions, so all partitions end at the loss.",
+            path.display()
+        );
+        return Ok(());
+    }
+
+    directory_history::Mark::KeptLaterWrites.put(path, true)?;
+    // Only a partition with several replicas has that row.
+    let is_replicated = |local_id| Ok(rows::read(&**store, local_id)?.number(rows::HIGH_WATERMARK).is_some());
+    let count = block_on(logs.append_again(is_replicated))??;
+    println!("{}: kept {count} records that were written after the loss.", path.display());
+    Ok(())
 }
 
 fn find_dead_runs(store: &DiskStore, broken: &[Broken], options: RepairOptions) -> Result<DeadRuns, String> {
@@ -594,14 +633,13 @@ fn without_old_copies(error: impl std::fmt::Display) -> String {
 /// Removes what is broken, and notes what is missing.
 fn finish(
     path: &Path,
-    store: DiskStore,
+    store: Arc<DiskStore>,
     broken: &[Broken],
     dead: &DeadRuns,
     lost_writes: bool,
     options: RepairOptions,
 ) -> Result<u8, String> {
     let broken = &use_dead_runs(&store, broken, dead).map_err(without_old_copies)?;
-    let store = Arc::new(store);
     if !options.ignore_old_copies {
         save_unplaced(&store, broken).map_err(without_old_copies)?;
     }
@@ -620,7 +658,14 @@ fn finish(
         println!("{}: removed {removed} damaged parts with up to {records} records.", path.display());
     }
     if lost_writes {
-        println!("{}: removed what was written after the loss.", path.display());
+        println!("{}: removed the lost writes.", path.display());
+    }
+    let left = store.saved_runs().iter().filter(|saved| saved.path.exists()).count();
+    if left > 0 {
+        println!(
+            "{left} files in {} have later records that the topics lack now. `ottla store salvage FOLDER` reads them.",
+            path.join(crate::store::TRUNCATED).display()
+        );
     }
     let unindexed = path.join(crate::store::TRUNCATED).join(crate::store::check::UNINDEXED);
     if unindexed.exists() {

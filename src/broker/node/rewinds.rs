@@ -10,6 +10,7 @@ use super::{last_run, overrules};
 use crate::api::Broker;
 use crate::cluster::decide::losses::FoundDirectory;
 use crate::cluster::decide::rewinds::{Rewind, of_directories};
+use crate::cluster::metadata::format::REWINDS_SINCE;
 use crate::cluster::{ClusterError, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::directory_history::{self, Mark};
@@ -46,7 +47,8 @@ pub(super) fn follow_restore(broker: &Broker, image: &MetadataImage) {
 pub(super) fn find(log_dirs: &[PathBuf], needs_proof: bool) -> Option<Rewind> {
     let of_directory = |path: &PathBuf| {
         if Mark::LostWrites.is_in(path) {
-            return Some(if log_dirs.len() > 1 { Rewind::Partial } else { Rewind::Whole });
+            let is_partial = log_dirs.len() > 1 || Mark::KeptLaterWrites.is_in(path);
+            return Some(if is_partial { Rewind::Partial } else { Rewind::Whole });
         }
 
         let is_restored = is_unused_backup(path);
@@ -119,13 +121,34 @@ pub(super) async fn report_forgotten_epochs(broker: &Broker) -> Result<(), Clust
 /// The broker has registered. Waits for the disk, so that a power failure brings no mark back.
 pub(super) fn forget<'a>(log_dirs: impl Iterator<Item = &'a PathBuf>) {
     for path in log_dirs {
-        for mark in [Mark::Restored, Mark::LostWrites].into_iter().filter(|mark| mark.is_in(path)) {
+        for mark in
+            [Mark::Restored, Mark::LostWrites, Mark::KeptLaterWrites].into_iter().filter(|mark| mark.is_in(path))
+        {
             let sync = |()| File::open(path.join(directory_history::FOLDER))?.sync_all();
             if let Err(error) = mark.put(path, false).and_then(sync) {
                 warn!(path = %path.display(), ?mark, %error, "cannot remove a mark; the next start counts as a restore too");
             }
         }
     }
+}
+
+/// Tells `ottla store repair` whether the cluster would understand a [`Rewind::Partial`]. Ends once it does.
+pub(super) async fn mark_finalised_upgrade(broker: Arc<Broker>) {
+    let online = broker.replicas.stores().iter().filter(|store| store.offline().is_none());
+    let paths: Vec<PathBuf> = online.map(|store| store.path().to_owned()).collect();
+    let put =
+        |is_there| may_block(|| paths.iter().for_each(|path| overrules::put(Mark::NotesLostTails, path, is_there)));
+
+    let mut image = broker.cluster.image();
+    if image.format_version() < REWINDS_SINCE {
+        // The controllers may have gone back to a backup.
+        put(false);
+    }
+    while image.format_version() < REWINDS_SINCE {
+        broker.cluster.wait_applied(image.offset() + 1).await;
+        image = broker.cluster.image();
+    }
+    put(true);
 }
 
 /// The rewind after which an earlier start could not store its fences.

@@ -66,6 +66,7 @@ pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, l
         Box::pin(super::lost_tails::keep_correcting_share_groups(Arc::clone(broker))),
         Box::pin(super::producer_limit::keep(Arc::clone(broker))),
         Box::pin(super::rewinds::finish_fences(Arc::clone(broker))),
+        Box::pin(super::rewinds::mark_finalised_upgrade(Arc::clone(broker))),
         Box::pin(super::clock_note::keep(Arc::clone(broker))),
         Box::pin(super::scrubber::keep(Arc::clone(broker))),
         Box::pin(offset_expiry(Arc::clone(broker))),

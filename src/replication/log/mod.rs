@@ -21,6 +21,7 @@ pub mod removal;
 pub mod reopened;
 pub mod repair;
 mod retry_window;
+pub mod saved_runs;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod transactions;

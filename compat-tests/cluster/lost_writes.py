@@ -1,0 +1,154 @@
+"""A disk changes or loses a write that it has confirmed, and the broker is killed before its index has that write."""
+
+import pathlib
+from collections.abc import Callable
+
+from confluent_kafka import Producer
+from damage import record_files, values
+from disks import store
+from load import read_all
+from losses import create, log_dirs, write
+from lost_tails import SETTINGS, commit, committed, prepare
+from nodes import Cluster, Node, eventually
+from replication import until_in_sync
+from share import TOPIC
+
+BLOCK_BYTES = 4096
+GROUP_MAGIC = b"oGRP"
+
+
+def change_group(node: Node, record: bytes, change: Callable[[bytes], bytes]) -> None:
+    """Changes the first block of the write group with this record."""
+    (path,) = (path for path in record_files(node) if record in path.read_bytes())
+    content = path.read_bytes()
+    start = content.rindex(GROUP_MAGIC, 0, content.index(record))
+
+    with path.open("r+b") as file:
+        file.seek(start)
+        file.write(change(content[start : start + BLOCK_BYTES]))
+
+
+def lose(_: bytes) -> bytes:
+    return bytes(BLOCK_BYTES)
+
+
+def flip_bit(at: int) -> Callable[[bytes], bytes]:
+    return lambda block: block[:at] + bytes([block[at] ^ 4]) + block[at + 1 :]
+
+
+def write_one_by_one(node: Node, *names: str) -> None:
+    """Each record gets a write group of its own. Its name begins with its topic."""
+    producer = Producer({"bootstrap.servers": node.bootstrap, "enable.idempotence": True, "log_level": 0})
+    errors = []
+    for name in names:
+        producer.produce(name.split("-")[0], name, on_delivery=lambda error, _: errors.append(error))
+        assert producer.flush(60) == 0
+    assert errors == [None] * len(names)
+
+
+def offsets_and_values(node: Node, topic: str) -> list[tuple[int, str]]:
+    return [(record.offset, record.value) for record in read_all(node.bootstrap, topic, 1, "", 60)]
+
+
+def saved_files(node: Node) -> list[pathlib.Path]:
+    return list((log_dirs(node)[0] / "truncated").rglob("*.log"))
+
+
+def test_flipped_bits_in_the_headers_of_the_newest_writes_cost_nothing() -> None:
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        create(node, "records", "1")
+        written = [f"records-{number}" for number in range(5)]
+        write_one_by_one(node, *written)
+
+        node.kill()
+        change_group(node, b"records-1", flip_bit(9))
+        # In the directory, and in the last group.
+        change_group(node, b"records-4", flip_bit(80))
+        cluster.restart(node)
+
+        write_one_by_one(node, "records-5")
+        assert values(node) == [*written, "records-5"]
+        assert node.log.count("corrected a damaged byte") == 2
+
+
+def test_a_repair_keeps_the_records_behind_a_lost_write() -> None:
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        for topic in ("records", "quiet"):
+            create(node, topic, "1")
+        write_one_by_one(node, "quiet-0")
+        # The next records of both topics have another leader epoch.
+        assert node.stop() == 0
+        cluster.restart(node)
+        write_one_by_one(node, "records-0", "records-lost", "quiet-1", "records-2", "records-3")
+
+        node.kill()
+        change_group(node, b"records-lost", lose)
+        assert "kept 3 records" in store(node, "repair", "--yes")
+        assert saved_files(node) == []
+        cluster.restart(node)
+
+        write_one_by_one(node, "records-4", "quiet-2")
+        assert offsets_and_values(node, "records") == [(offset, f"records-{offset}") for offset in (0, 2, 3, 4)]
+        assert offsets_and_values(node, "quiet") == [(offset, f"quiet-{offset}") for offset in range(3)]
+
+
+def test_a_group_skips_nothing_if_a_repair_keeps_its_commit_but_not_its_records() -> None:
+    with Cluster(voters=1, settings=SETTINGS) as cluster:
+        node = cluster.nodes[1]
+        prepare(cluster, "1")
+        commit(node, ahead=3)
+        write(node, TOPIC, "lost", 1)
+        commit(node, ahead=6)
+
+        node.kill()
+        change_group(node, b"lost-0", lose)
+        assert "kept 1 records" in store(node, "repair", "--yes")
+        cluster.restart(node)
+
+        write(node, TOPIC, "new", 20)
+        assert committed(node, "ahead") == 5
+
+
+def test_a_repair_shows_no_part_of_a_transaction_whose_other_part_is_lost() -> None:
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        create(node, "records", "1")
+        producer = Producer({"bootstrap.servers": node.bootstrap, "transactional.id": "orders", "log_level": 0})
+        producer.init_transactions(60)
+        write_one_by_one(node, "records-before")
+        producer.begin_transaction()
+        for value in ("debit", "credit"):
+            producer.produce("records", value)
+            assert producer.flush(60) == 0
+        producer.commit_transaction(60)
+        write_one_by_one(node, "records-after")
+
+        node.kill()
+        change_group(node, b"debit", lose)
+        said = store(node, "repair", "--yes")
+        assert "parts of transactions" in said and "ottla store salvage" in said, said
+        assert any(b"records-after" in path.read_bytes() for path in saved_files(node))
+        cluster.restart(node)
+
+        write_one_by_one(node, "records-new")
+        assert values(node) == ["records-before", "records-new"]
+
+
+def test_a_repaired_replica_copies_only_the_lost_write_and_can_lead() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        first, repaired, other = cluster.nodes.values()
+        create(first, "records", "2:3", "--config", "flush.messages=1")
+        written = [f"records-{number}" for number in range(5)]
+        write_one_by_one(first, *written)
+
+        repaired.kill()
+        change_group(repaired, b"records-1", lose)
+        assert "kept 3 records" in store(repaired, "repair", "--yes")
+        cluster.restart(repaired)
+        eventually("it is mended", lambda: "has all records again" in repaired.log)
+        until_in_sync(cluster, 2, "records")
+
+        assert other.stop() == 0
+        assert values(first) == written
