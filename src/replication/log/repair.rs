@@ -112,7 +112,10 @@ pub async fn remove_false_commits(log: &PartitionLog, from_offset: i64) -> Resul
         log.check_untruncated(truncations)?;
         at = patch.offsets.end;
 
-        let is_false = |&(offset, producer_id): &(i64, i64)| commits.next_uncommitted(producer_id, offset) <= offset;
+        let is_false = |&(offset, producer_id): &(i64, i64)| {
+            // `commits` does not know the transactions of newer appends.
+            offset < end_offset && commits.next_uncommitted(producer_id, offset) <= offset
+        };
         let offsets: Vec<i64> = patch.commit_stand_ins().filter(is_false).map(|(offset, _)| offset).collect();
         // To apply a damaged patch would give up its lost records.
         if offsets.is_empty() || patch.damage.is_some() {

@@ -66,7 +66,7 @@ fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<(ReplicaEnd, Ta
         }
 
         let is_synced = partition.as_ref().is_some_and(|partition| partition.config().flush_messages == 1);
-        let gap = partition.as_ref().and_then(|partition| partition.gap());
+        let gap = partition.as_ref().and_then(|partition| partition.damage().gap_in_records());
         let committed = partition.as_ref().map_or(0, |partition| partition.lasting_high_watermark());
         let read = partition.map(|partition| last(&partition).and_then(|last| Ok((last, tail(&partition, image)?))));
         let (last, tail) = match read.transpose() {

@@ -121,7 +121,12 @@ impl Default for Gap {
 
 impl Damage {
     fn gap(&self) -> Option<i64> {
-        let known = self.awaited.iter().chain(&self.scrubbed).chain(&self.lacks_markers);
+        self.lacks_markers.iter().map(|offsets| offsets.start).chain(self.gap_in_records()).min()
+    }
+
+    /// Without missing markers, which a log restores from its own rows.
+    pub(in crate::replica) fn gap_in_records(&self) -> Option<i64> {
+        let known = self.awaited.iter().chain(&self.scrubbed);
         known.map(|offsets| offsets.start).chain(self.unchecked_from).min()
     }
 
@@ -191,21 +196,28 @@ impl Partition {
         result
     }
 
-    /// Reads whether `ottla store repair` has left a gap. Blocks.
+    /// Reads whether `ottla store repair` has left a gap, or markers must be restored. Blocks.
     pub fn find_gap(&self) -> Option<i64> {
         let place = self.log.place();
-        match rows::read(&*place.store, place.local_id).map(|rows| rows.number(rows::GAP)) {
-            Ok(Some(offset)) => {
-                self.change_damage(|damage| {
-                    damage.check_from(offset);
-                    (damage.has_holes, damage.was_repaired) = (true, true);
-                });
-                self.pending_changes.mend.add(self.id());
-            }
-            Ok(None) => {}
+        match rows::read(&*place.store, place.local_id) {
+            Ok(rows) => self.take_gap_from(&rows),
             Err(error) => self.note_unread_rows(&error),
         }
         self.gap()
+    }
+
+    fn take_gap_from(&self, rows: &rows::Rows) {
+        if let Some(offset) = rows.number(rows::GAP) {
+            self.change_damage(|damage| {
+                damage.check_from(offset);
+                (damage.has_holes, damage.was_repaired) = (true, true);
+            });
+            self.pending_changes.mend.add(self.id());
+        }
+        if let Some(offset) = rows.number(rows::LACKS_MARKERS) {
+            self.add_lacks_markers(offset..self.log.end_offset());
+            self.pending_changes.mend.add(self.id());
+        }
     }
 
     /// Without its rows, this log may have a hole anywhere. Readers wait until the mender has searched it.

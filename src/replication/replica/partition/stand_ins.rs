@@ -61,8 +61,9 @@ mod tests {
             assert_eq!(partition.damage().lacks_markers, expected);
 
             let restarted = open(&store);
-            restarted.resume_following().unwrap();
+            restarted.find_gap();
             assert_eq!(restarted.damage().lacks_markers, expected, "after a restart");
+            assert_eq!(restarted.damage().gap_in_records(), None, "it would lose an election to a shorter log");
         }
     }
 }
