@@ -650,7 +650,7 @@ fn directories(config: &BrokerConfig) -> Result<(Vec<PathBuf>, Unusable), NodeEr
     let usable = |path: &PathBuf| {
         fs::create_dir_all(path)?;
         match meta_properties::read(path) {
-            Err(MetaError::Io { source, .. }) => Err(source),
+            Err(error @ MetaError::Io { .. }) => Err(io::Error::other(error)),
             _ => fs::read_dir(path).map(drop),
         }
     };

@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::StoreError;
 use super::format::record_file::{FILE_HEADER_BYTES, FileHeader, file_id_of};
+use super::io::errors::is_loss;
 use super::io::sync_folder;
 
 /// Version of the folder's layout. A folder with a newer one is refused. It rises with each change that older programs cannot read: a new kind of row, entry or key,
@@ -148,6 +149,12 @@ pub(super) fn read_or_make_properties(path: &Path) -> Result<Properties, OpenErr
     let properties = |store_id, version| Properties { path: path.to_owned(), store_id, version: Mutex::new(version) };
     let failed = |error| OpenError::Io { path: path.to_owned(), error };
     let file_path = path.join(PROPERTIES);
+    let malformed = |what: &str| OpenError::Malformed {
+        path: file_path.clone(),
+        what: format!(
+            "{what}. If this file is damaged, move it away, and run `ottla store check`, which makes it again"
+        ),
+    };
     let text = match std::fs::read_to_string(&file_path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -161,13 +168,10 @@ pub(super) fn read_or_make_properties(path: &Path) -> Result<Properties, OpenErr
             make_properties(path, store_id, FIRST_VERSION).map_err(failed)?;
             return Ok(properties(store_id, FIRST_VERSION));
         }
+        Err(error) if is_loss(&error) || error.kind() == io::ErrorKind::InvalidData => {
+            return Err(malformed(&error.to_string()));
+        }
         Err(error) => return Err(failed(error)),
-    };
-    let malformed = |what: &str| OpenError::Malformed {
-        path: file_path.clone(),
-        what: format!(
-            "{what}. If this file is damaged, move it away, and run `ottla store check`, which makes it again"
-        ),
     };
     let pairs: HashMap<&str, &str> = text.lines().filter_map(|line| line.split_once('=')).collect();
     let version = pairs.get("version").and_then(|version| version.trim().parse::<u32>().ok());
@@ -282,7 +286,13 @@ pub(super) fn note_lost_index(path: &Path) -> io::Result<()> {
 
 /// What [`note_damaged_index`] or [`note_lost_index`] has noted.
 pub(super) fn damaged_index(path: &Path) -> Option<String> {
-    std::fs::read_to_string(path.join(DAMAGED_INDEX)).ok()
+    let note = path.join(DAMAGED_INDEX);
+    match std::fs::read_to_string(&note) {
+        Ok(why) => Some(why),
+        // Without a free descriptor, a missing file gives another error than `NotFound`.
+        Err(_) if matches!(note.try_exists(), Ok(false)) => None,
+        Err(error) => Some(format!("{DAMAGED_INDEX} says so, and cannot be read: {error}")),
+    }
 }
 
 /// Forgets the note, because the index is whole again.

@@ -41,6 +41,7 @@ pub use contract::{LogStore, RecordStore, StoreAdmin, StoreSpace, StoreStatus};
 // The folders are private, so that the compiler finds unused code. This is what other crates need of them.
 pub use format::{dump, loose_file};
 pub use index::{PREALLOCATED_BYTES, tells_of_shortage};
+pub use io::errors::tells_of_loss;
 pub use read::scrub::{ScrubCursor, ScrubStep, SuspectRun};
 pub use reclaim::spare;
 pub use recovery::salvage::{SavedRuns, TRUNCATED};

@@ -2,7 +2,7 @@
 //!
 //! The format command leaves them in a file, and the node that founds the cluster makes them its first records.
 
-use super::meta_properties::FIRST_FEATURES as FILE;
+use super::meta_properties::{FIRST_FEATURES as FILE, advise};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -20,15 +20,15 @@ pub fn write(directory: &Path, levels: &Levels) -> io::Result<()> {
 /// No levels, if there is no file.
 pub fn read(directory: &Path) -> io::Result<Levels> {
     let path = directory.join(FILE);
+    let failed = |kind, what: String| {
+        let advice = "Only a new cluster needs it: if you move it away, that begins with the newest levels";
+        advise(io::Error::new(kind, format!("{} {what}", path.display())), advice)
+    };
+
     match fs::read(&path) {
-        Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
-            let message = format!(
-                "{} is damaged: {error}. Only a new cluster needs it: without it, that begins with the newest levels",
-                path.display()
-            );
-            io::Error::new(io::ErrorKind::InvalidData, message)
-        }),
+        Ok(bytes) => serde_json::from_slice(&bytes)
+            .map_err(|error| failed(io::ErrorKind::InvalidData, format!("is damaged: {error}"))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Levels::new()),
-        Err(error) => Err(error),
+        Err(error) => Err(failed(error.kind(), format!("cannot be read: {error}"))),
     }
 }

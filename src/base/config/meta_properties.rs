@@ -97,7 +97,7 @@ pub enum MetaError {
     #[error("{path}: {source}{}", hint(source))]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{path} must have version=1, cluster.id and node.id: {what}. If it is damaged, move it away, and run `ottla storage format --ignore-formatted` with the cluster's id and the broker's configuration"
+        "{path} must have version=1, cluster.id and node.id: {what}. If it is damaged, move it away, and run `ottla storage format --ignore-formatted` with the cluster's id and the broker's configuration. If that command refuses, {REWRITE_ADVICE}"
     )]
     Unreadable { path: PathBuf, what: String },
     #[error(
@@ -119,10 +119,16 @@ pub enum MetaError {
     )]
     MetadataElsewhere { found: PathBuf, configured: PathBuf },
     #[error(
-        "the metadata of this node is lost: {path}/{QUORUM} is not there, but {records} has records. Without metadata nobody knows their topics. Put {QUORUM}/ back from a backup, or set metadata.log.dir to the folder that has it. To begin a new cluster without these records, move the contents of the log directories away first"
+        "the metadata of this node is lost: {path}/{QUORUM} is not there, but {records} has records. Without metadata nobody knows their topics. Put {QUORUM}/ back from a backup, or set metadata.log.dir to the folder that has it. {SALVAGE_ADVICE}. To begin a new cluster without these records, move the contents of the log directories away first"
     )]
     MetadataLost { path: PathBuf, records: PathBuf },
 }
+
+/// The last way to the records of a node whose metadata are lost.
+pub const SALVAGE_ADVICE: &str = "Without a backup, `ottla store salvage LOGDIR/records` copies the records of a log directory into new topics of a running broker";
+
+/// `ottla storage format` refuses a node without roles that has no other directory. This works for all.
+const REWRITE_ADVICE: &str = "delete this file, and write a new one with the lines version=1, node.id=ID and cluster.id=ID. The broker's log has both ids";
 
 /// The folder of the metadata quorum, within metadata.log.dir.
 pub const QUORUM: &str = "quorum";
@@ -283,6 +289,14 @@ pub fn hint(error: &io::Error) -> String {
     )
 }
 
+/// Adds the way past a file that cannot be read. A permission error has a better one: [`hint`].
+pub fn advise(error: io::Error, advice: &str) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => error,
+        kind => io::Error::new(kind, format!("{error}. {advice}")),
+    }
+}
+
 /// Refuses a directory that another program uses. Missing and empty directories are free.
 ///
 /// # Errors
@@ -319,7 +333,12 @@ pub fn read(directory: &Path) -> Result<Option<MetaProperties>, MetaError> {
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(MetaError::Io { path, source }),
+        Err(error) => {
+            return Err(MetaError::Io {
+                path,
+                source: advise(error, &format!("If that error stays, {REWRITE_ADVICE}")),
+            });
+        }
     };
     let pairs = properties::parse(text.as_bytes())
         .map_err(|error| MetaError::Unreadable { path: path.clone(), what: error.to_string() })?;

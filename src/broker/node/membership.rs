@@ -101,7 +101,7 @@ const LOG_OWNER: &str = ".quorum";
 
 /// The directory's id. It gets a new one if the quorum's log was deleted: without the log, the voter must not come back under its old identity.
 fn id_of_log(directory: &Path, id: Uuid) -> Result<Uuid, MetaError> {
-    let is_owner = owner_of_log(directory)? == Some(id);
+    let is_owner = owns_log(directory, id)?;
     if !is_owner || directory.join(QUORUM_FOLDER).exists() {
         return Ok(id);
     }
@@ -109,19 +109,24 @@ fn id_of_log(directory: &Path, id: Uuid) -> Result<Uuid, MetaError> {
     Ok(meta_properties::renew_id(directory)?.unwrap_or(id))
 }
 
-fn owner_of_log(directory: &Path) -> Result<Option<Uuid>, MetaError> {
+fn owns_log(directory: &Path, id: Uuid) -> Result<bool, MetaError> {
     let path = directory.join(LOG_OWNER);
     match fs::read_to_string(&path) {
-        Ok(owner) => Ok(uuid_from_text(owner.trim())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(source) => Err(MetaError::Io { path, source }),
+        Ok(owner) => Ok(uuid_from_text(owner.trim()) == Some(id)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => {
+            // Without the file, a voter whose log was deleted would come back under its old identity.
+            let advice =
+                format!("If that error stays, delete this file, and write a new one with the line {}", uuid_text(id));
+            Err(MetaError::Io { path, source: meta_properties::advise(error, &advice) })
+        }
     }
 }
 
 /// Opens the quorum's log, and notes whose it is.
 fn open_log(directory: &Path, id: Uuid) -> Result<DiskQuorumStore, NodeError> {
     let store = DiskQuorumStore::open(&directory.join(QUORUM_FOLDER))?;
-    if owner_of_log(directory)? != Some(id) {
+    if !owns_log(directory, id)? {
         let path = directory.join(LOG_OWNER);
         fs::write(&path, uuid_text(id)).map_err(|source| MetaError::Io { path, source })?;
     }

@@ -16,6 +16,15 @@ pub(crate) fn is_loss(error: &io::Error) -> bool {
         || Errno::from_io_error(error).is_some_and(|errno| LOSSES.contains(&errno))
 }
 
+/// As [`is_loss`] for a file that exists. An error of RocksDB has only the system's words.
+pub fn tells_of_loss(error: &str) -> bool {
+    let mut codes = LOSSES.iter().map(|errno| errno.raw_os_error()).chain([DAMAGED_FILE_SYSTEM]);
+    codes.any(|code| {
+        let text = io::Error::from_raw_os_error(code).to_string();
+        text.split_once(" (os error").is_some_and(|(words, _)| error.contains(words))
+    })
+}
+
 /// A quota counts as a full disk. ZFS and NFS limit volumes in that way.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)

@@ -15,6 +15,7 @@ use crate::format::record_file::{FileKind, Seed, file_id_of, file_name};
 use crate::format::walk::Walked;
 use crate::index::copy;
 use crate::index::{Index, tells_of_shortage};
+use crate::io::errors::tells_of_loss;
 use crate::io::{Disk, Through, sync_folder};
 use crate::options::StoreOptions;
 use crate::reclaim::spare;
@@ -69,7 +70,7 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
         note_lost_index(&options.path).map_err(|error| failed(&path, &error))?;
     }
     let index = open_checked(options, store_id).map_err(|error| match error {
-        StoreError::Io { file, what } if what.contains("Corruption") => {
+        StoreError::Io { file, what } if what.contains("Corruption") || tells_of_loss(&what) => {
             let advice = "No copy of the index can be used. Restore the log directory from a backup, or move index/ out of it and run `ottla store repair`";
             StoreError::Io { file, what: format!("{what}. {advice}") }
         }

@@ -5,7 +5,7 @@
 
 use super::scram::{MAX_ITERATIONS, MIN_ITERATIONS, new_salt};
 use super::{Mechanism, ScramCredential, ScramHash};
-use crate::config::meta_properties::FIRST_USERS as FILE;
+use crate::config::meta_properties::{FIRST_USERS as FILE, advise};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
@@ -100,14 +100,19 @@ pub fn write(directory: &Path, users: &[FirstUser]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Nobody, if there is no file.
+/// Nobody, if there is no file. One that cannot be read is an error: a new cluster must not begin without its users.
 pub fn read(directory: &Path) -> io::Result<Vec<FirstUser>> {
-    match fs::read(directory.join(FILE)) {
+    let path = directory.join(FILE);
+    let failed = |kind, what: &str| {
+        let advice = "If the cluster has run before, its metadata have the users: move this file away. For a new cluster, empty the folder, and repeat `ottla storage format` with --add-scram";
+        advise(io::Error::new(kind, format!("{} {what}", path.display())), advice)
+    };
+
+    match fs::read(&path) {
         // The error of the JSON parser would show a part of the file.
-        Ok(bytes) => serde_json::from_slice(&bytes)
-            .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, format!("{FILE} is damaged"))),
+        Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| failed(io::ErrorKind::InvalidData, "is damaged")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(error),
+        Err(error) => Err(failed(error.kind(), &format!("cannot be read: {error}"))),
     }
 }
 
@@ -168,6 +173,7 @@ mod tests {
         let mode = fs::metadata(folder.path().join(FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         fs::write(folder.path().join(FILE), "[{secret").unwrap();
-        assert_eq!(read(folder.path()).unwrap_err().to_string(), "scram-users.json is damaged");
+        let error = read(folder.path()).unwrap_err().to_string();
+        assert!(error.contains("scram-users.json is damaged") && !error.contains("secret"), "{error}");
     }
 }

@@ -26,10 +26,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::watch;
 
+use crate::config::meta_properties::SALVAGE_ADVICE;
 use crate::store::Durability;
 use crate::store::spare;
 use crate::store::stall::StallTimer;
-use crate::store::{PREALLOCATED_BYTES, tells_of_shortage};
+use crate::store::{PREALLOCATED_BYTES, tells_of_loss, tells_of_shortage};
 use crate::types::open_files::check_descriptors;
 use torn::{Faults, Found};
 
@@ -108,13 +109,17 @@ pub enum QuorumStoreError {
     #[error("the quorum store in {path} does not open: {what}{}", way_out(what))]
     Open { path: PathBuf, what: String },
     #[error(
-        "{file} is damaged at byte {at}, before entries that were written later. If the other controllers have a leader without this one, move the folder {path} to a safe place: this node then gets the metadata from them. If there are no others, restore the folder from a backup"
+        "{file} is damaged at byte {at}, before entries that were written later. If the other controllers have a leader without this one, move the folder {path} to a safe place: this node then gets the metadata from them. If there are no others, restore the folder from a backup. {SALVAGE_ADVICE}"
     )]
     DamagedLog { path: PathBuf, file: PathBuf, at: u64 },
     #[error(
         "the metadata in {path} have lost their newest changes: a file there is missing, short or damaged. Its *.log files are data, so put them back if a cleanup has taken them. If the other controllers have a leader without this one, move the folder to a safe place: this node then gets the metadata from them. Otherwise restore a backup, or rename the file SYNCED there to ACCEPT_LOSS: then older topics, ACLs and retention settings count"
     )]
     LostWrites { path: PathBuf },
+    #[error(
+        "{path}/SYNCED cannot be read ({what}), so nothing shows whether the metadata have their newest changes. If that error stays, and the other controllers have a leader without this one, move the folder to a safe place: this node then gets the metadata from them. Otherwise rename that file to ACCEPT_LOSS: then the metadata count as a backup, and the node goes on with all that they have"
+    )]
+    UnreadableMark { path: PathBuf, what: String },
     #[error("reading the quorum store in {path}: {what}{}", way_out(what))]
     Read { path: PathBuf, what: String },
     #[error("writing the quorum store in {path}: {what}")]
@@ -126,11 +131,15 @@ pub enum QuorumStoreError {
 }
 
 /// What people can do about this error of RocksDB.
-fn way_out(what: &str) -> &'static str {
-    if !what.contains("Corruption") {
-        return "";
-    }
-    ". Put back what is missing. Or, if the other controllers have a leader without this one, move that folder to a safe place: this node then gets the metadata from them. Otherwise restore a backup"
+fn way_out(what: &str) -> String {
+    let first_step = match what {
+        _ if what.contains("Corruption") => "Put back what is missing",
+        _ if tells_of_loss(what) => "Check the disk",
+        _ => return String::new(),
+    };
+    format!(
+        ". {first_step}. Or, if the other controllers have a leader without this one, move that folder to a safe place: this node then gets the metadata from them. Otherwise restore a backup. {SALVAGE_ADVICE}"
+    )
 }
 
 /// The store of one quorum member. Every call blocks for as long as the disk needs.
@@ -255,7 +264,10 @@ impl DiskQuorumStore {
             }
         };
 
-        let synced = sync_mark::read(path).map_err(|error| failed(error.to_string()))?;
+        let synced = sync_mark::read(path).map_err(|error| match error.to_string() {
+            what if tells_of_loss(&what) => QuorumStoreError::UnreadableMark { path: path.to_owned(), what },
+            what => failed(format!("SYNCED: {what}")),
+        })?;
         let check = |sequence: u64| match Some(sequence) < synced {
             true => Err(QuorumStoreError::LostWrites { path: path.to_owned() }),
             false => Ok(()),
