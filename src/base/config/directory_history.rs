@@ -99,10 +99,12 @@ pub fn is_backup(directory: &Path) -> Option<bool> {
     Some([BACKUP, OLDER_BACKUP].contains(&last_run.trim()))
 }
 
-/// Whether the machine has restarted while the broker ran.
+/// Whether the machine has restarted while the broker ran. A note that cannot be read may say so.
 pub fn has_lost_power(directory: &Path) -> bool {
-    let Ok(last) = fs::read_to_string(directory.join(LAST_RUN)) else { return false };
-    last.trim() != STOPPED && boot_id().is_some_and(|now| last.trim() != now)
+    match fs::read_to_string(directory.join(LAST_RUN)) {
+        Ok(last) => last.trim() != STOPPED && boot_id().is_some_and(|now| last.trim() != now),
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
 }
 
 /// Compares two backups of 0.2.0, which gave them no id. But it saved the records of all directories before it finished
@@ -298,9 +300,11 @@ pub fn note_backup(paths: &[PathBuf]) -> io::Result<()> {
 /// # Errors
 /// It cannot be read or written.
 pub fn copy(from: &Path, to: &Path, name: &str) -> io::Result<()> {
-    match fs::read(from.join(FOLDER).join(name)) {
+    let path = from.join(FOLDER).join(name);
+    match fs::read(&path) {
+        Ok(bytes) => write_bytes(to, name, &bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        bytes => write_bytes(to, name, &bytes?),
+        Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
     }
 }
 
@@ -333,4 +337,17 @@ fn write_bytes(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
 
     fs::rename(unfinished, folder.join(name))?;
     File::open(folder)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_note_of_the_last_run_counts_as_a_power_failure() {
+        let folder = tempfile::tempdir().unwrap();
+        assert!(!has_lost_power(folder.path()));
+        fs::create_dir(folder.path().join(LAST_RUN)).unwrap();
+        assert!(has_lost_power(folder.path()));
+    }
 }
