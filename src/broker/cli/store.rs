@@ -212,7 +212,10 @@ fn mark_copies(originals: &[PathBuf], copies: &[PathBuf], notes: &[SavedNotes]) 
     let pairs = || originals.iter().zip(copies);
     copies.iter().zip(notes).try_for_each(|(copy, notes)| notes.write(copy))?;
     // With this note, a restore keeps the records although their retention has passed since.
-    pairs().try_for_each(|(from, to)| directory_history::copy(from, to, clock_jumps::NOTE_FILE))?;
+    let advice = "If that file is damaged, restart the broker, which writes it anew";
+    pairs()
+        .try_for_each(|(from, to)| directory_history::copy(from, to, clock_jumps::NOTE_FILE))
+        .map_err(|error| meta_properties::advise(error, advice))?;
     for note in NOTES_OF_METADATA {
         pairs().try_for_each(|(from, to)| directory_history::copy(from, to, note))?;
     }
@@ -312,9 +315,9 @@ fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
     let notes: Result<Vec<_>, _> = paths.iter().map(|path| SavedNotes::read(path)).collect();
     let notes = notes.map_err(|error| format!("cannot back up: {error}"))?;
     let finish = |copies: &[PathBuf]| mark_copies(paths, copies, &notes);
-    let sizes = backup::back_up_all(&places, meta_properties::BACKED_UP, &[(LAST_RUN, &note)], mark_restored, finish)
+    let saved = backup::back_up_all(&places, meta_properties::BACKED_UP, &[(LAST_RUN, &note)], mark_restored, finish)
         .map_err(|error| format!("cannot back up: {error}"))?;
-    for (backup::Place { from, to, .. }, bytes) in places.iter().zip(sizes) {
+    for (backup::Place { from, to, .. }, backup::Saved { bytes, .. }) in places.iter().zip(&saved) {
         println!("{}: saved {} MiB of records in {}", from.display(), bytes / (1024 * 1024), to.display());
         let truncated = from.join(crate::store::TRUNCATED);
         if truncated.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
@@ -334,7 +337,24 @@ fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
             path.display()
         );
     }
-    Ok(0)
+    Ok(report_zeroed(&saved))
+}
+
+/// Returns the exit code. A script must not take this backup for a complete one, and delete the last good one.
+fn report_zeroed(saved: &[backup::Saved]) -> u8 {
+    let mut lost_bytes = 0;
+    for (file, part) in saved.iter().flat_map(|saved| &saved.zeroed) {
+        eprintln!("ottla: WARNING: cannot read bytes {} to {} of {}", part.start, part.end - 1, file.display());
+        lost_bytes += part.end - part.start;
+    }
+    if lost_bytes == 0 {
+        return 0;
+    }
+
+    eprintln!(
+        "ottla: the backup is saved, but lacks these {lost_bytes} bytes: it has zeros there. Keep your older backups, and replace the disk. If you restore this one, run `ottla store repair` before the start"
+    );
+    FAILED
 }
 
 fn strays(path: &Path, remove: bool, only: &StrayFilter) -> Result<u8, String> {

@@ -541,6 +541,11 @@ impl Found {
         Ok(until)
     }
 
+    /// The copy as it was at an earlier mark, which [`Self::up_to`] has found.
+    pub(crate) fn ending_at(self, until: u64) -> Self {
+        Self { until, ..self }
+    }
+
     /// Whether these bytes behind the last readable mark have another one. Then the copy is damaged, and the files
     /// that the readable part needs may be gone.
     pub(crate) fn has_mark_in(&self, rest: Range<u64>) -> io::Result<bool> {

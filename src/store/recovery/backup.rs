@@ -6,29 +6,36 @@
 //! The order matters. The index's copy comes first, and then all record files that are there at that moment. If one has come or gone in between, everything begins again.
 //! Then the logs of all directories are cut at one moment ([`super::moment`]). The metadata come last.
 
-use rocksdb::{WriteBatch, WriteBatchIteratorCf};
+mod bad_sectors;
+mod log_end;
+mod saved_index;
+
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use uuid::Uuid;
 
 use super::moment;
+use crate::WrittenEnd;
 use crate::folder::{OpenError, PROPERTIES, lock, read_or_make_properties};
-use crate::format::loose_file::seed_of_groups;
-use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, Seed, file_id_of, file_name, owner_of};
-use crate::format::walk::{Cursor, Walked};
+use crate::format::record_file::{FILE_HEADER_BYTES, FileKind, Seed, file_id_of, file_name, owner_of};
+use crate::format::walk::Walked;
 use crate::index::copy;
-use crate::index::keys::MetaKey;
 use crate::index::values::Position;
 use crate::io::borrowed::{self, Paths};
+use crate::io::errors::is_loss;
 use crate::io::{BLOCK_BYTES, Disk, Folder, Through, sync_folder};
 use crate::reclaim::spare;
 use crate::write::end_mark::EndMark;
 use crate::write::spool::replay;
-use crate::{StoreError, WrittenEnd};
+use bad_sectors::{Copied, copy_from_device, copy_whole};
+use log_end::written_end;
+use saved_index::SavedIndex;
 
 pub use crate::write::end_mark::lacks_marked_end;
 pub use crate::write::spool::replay::{spool_in, spooled_runs};
@@ -45,9 +52,6 @@ const MOST_UNANSWERED: usize = 6;
 
 /// How often to look for a moment in which a broker that does not answer writes nothing.
 const QUIET_LOOKS: usize = 10;
-
-/// How much of a file is in memory at once.
-const PIECE_BYTES: usize = 1024 * 1024;
 
 /// What a folder with links to all record files may take.
 const LINKS_BYTES: u64 = 512 * 1024;
@@ -75,6 +79,21 @@ impl Place {
     }
 }
 
+/// The records in the copy of a log directory.
+#[derive(Debug, Default)]
+pub struct Saved {
+    pub bytes: u64,
+    /// The parts of record files that the disk cannot read. The copy has zeros there.
+    pub zeroed: Vec<(PathBuf, Range<u64>)>,
+}
+
+impl Saved {
+    fn add(&mut self, original: &Path, copied: Copied) {
+        self.bytes += copied.bytes;
+        self.zeroed.extend(copied.zeroed.into_iter().map(|part| (original.to_owned(), part)));
+    }
+}
+
 /// Grows with each acknowledged write. If it falls while a store is opened, that has found a loss.
 pub fn acknowledged_end(log_dir: &Path) -> Option<u64> {
     EndMark::read(log_dir)
@@ -84,17 +103,17 @@ pub fn acknowledged_end(log_dir: &Path) -> Option<u64> {
 pub type MarkRestored = fn(&Path) -> io::Result<()>;
 
 /// Copies log directories as they are at one moment. `copied` names small files and folders. `notes` are small files that each copy gets, with their content.
-/// `finish` gets the folders of the copies before they have their final names. Returns the size of each one's records.
+/// `finish` gets the folders of the copies before they have their final names.
 ///
 /// # Errors
-/// When something cannot be read or written. Then there is no copy.
+/// When something cannot be read or written, except for [`Saved::zeroed`]. Then there is no copy.
 pub fn back_up_all(
     places: &[Place],
     copied: &[&str],
     notes: &[(&str, &str)],
     mark: MarkRestored,
     finish: impl FnOnce(&[PathBuf]) -> io::Result<()>,
-) -> io::Result<Vec<u64>> {
+) -> io::Result<Vec<Saved>> {
     if let Some(Place { to, .. }) = places.iter().find(|place| place.to.exists()) {
         return Err(io::Error::other(format!("{} exists already; name a new folder", to.display())));
     }
@@ -106,12 +125,12 @@ pub fn back_up_all(
             fs::create_dir_all(parent(&place.to))?;
             make_folder_like(&place.from, &place.unfinished())
         })?;
-        let bytes = save_records(places)?;
+        let records = save_records(places)?;
         // The metadata come last. Topics that are newer than the records are empty then; records without a topic would be set aside.
         each(&|place| save_the_rest(&place.from, &place.unfinished(), copied, notes, mark))?;
         finish(&places.iter().map(Place::unfinished).collect::<Vec<_>>())?;
         each(&|place| fs::rename(place.unfinished(), &place.to).and_then(|()| sync_folder(parent(&place.to))))?;
-        Ok(bytes)
+        Ok(records)
     })();
     for place in places {
         // What is left takes only space, and the next backup removes it.
@@ -121,7 +140,7 @@ pub fn back_up_all(
 }
 
 #[cfg(test)]
-pub fn back_up(from: &Path, to: &Path, copied: &[&str], notes: &[(&str, &str)]) -> io::Result<Vec<u64>> {
+pub fn back_up(from: &Path, to: &Path, copied: &[&str], notes: &[(&str, &str)]) -> io::Result<Vec<Saved>> {
     let place = Place { from: from.to_owned(), to: to.to_owned(), has_kept_writes: true };
     back_up_all(&[place], copied, notes, |_| Ok(()), |_| Ok(()))
 }
@@ -157,8 +176,14 @@ fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
             names(from)?.iter().try_for_each(|name| copy_tree(&from.join(name), &to.join(name)))?;
             sync_folder(to)
         }
-        Ok(_) => copy(from, to, u64::MAX).map(drop),
+        Ok(_) => copy_small(from, to),
     }
+}
+
+/// Its error names the file.
+fn copy_small(from: &Path, to: &Path) -> io::Result<()> {
+    let named = |error: io::Error| io::Error::new(error.kind(), format!("cannot copy {}: {error}", from.display()));
+    copy(from, to, u64::MAX).map(drop).map_err(named)
 }
 
 /// The copy is at no time open to more people than the original. Its owner can always write to it.
@@ -211,22 +236,6 @@ fn copy(from: &Path, to: &Path, length: u64) -> io::Result<u64> {
     Ok(copied)
 }
 
-/// As [`copy`], past the page cache.
-fn copy_from_device(disk: &Folder, name: &str, mut file: File, length: u64) -> io::Result<u64> {
-    let (from, mut position) = (disk.open_for_read(name, Through::Device)?, 0);
-    while position < length {
-        let piece =
-            from.read_at(position, usize::try_from(length - position).unwrap_or(usize::MAX).min(PIECE_BYTES))?;
-        if piece.is_empty() {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        file.write_all(&piece)?;
-        position += piece.len() as u64;
-    }
-    file.sync_all()?;
-    Ok(position)
-}
-
 /// The records of one log directory, on their way into its backup.
 struct Records<'a> {
     place: &'a Place,
@@ -236,6 +245,8 @@ struct Records<'a> {
     borrowed: Paths,
     /// The end mark from before the backup. Version 0.2.0 has none.
     acknowledged: Option<(u64, Seed)>,
+    /// As of the last [`Self::link`].
+    index: RefCell<SavedIndex>,
 }
 
 impl<'a> Records<'a> {
@@ -257,11 +268,25 @@ impl<'a> Records<'a> {
             // A volume that is full needs its backup most. The broker takes this space back.
             spare::release(from, LINKS_BYTES);
         }
-        Ok(Some(Self { place, store_id, held, borrowed: borrowed::read_list(from)?, acknowledged }))
+        let borrowed = borrowed::read_list(from)?;
+        Ok(Some(Self { place, store_id, held, borrowed, acknowledged, index: RefCell::default() }))
     }
 
     fn linked(&self) -> PathBuf {
         self.held.clone().unwrap_or_else(|| self.place.unfinished()).join("records")
+    }
+
+    /// As [`link_all`].
+    fn link(&self) -> io::Result<bool> {
+        let is_linked = link_all(&self.place.from.join("records"), &self.linked(), names)?;
+        if is_linked {
+            self.index.replace(SavedIndex::find(&self.linked(), self.store_id)?);
+        }
+        Ok(is_linked)
+    }
+
+    fn indexed(&self) -> Position {
+        self.index.borrow().position
     }
 
     /// Links the files of the log that are newer than [`link_all`]. Returns false if one has come and gone meanwhile.
@@ -282,7 +307,7 @@ impl<'a> Records<'a> {
         // The page cache can hold what was there before a direct write of the broker.
         let disk = Folder::new(&self.linked(), true)?;
         for file_id in log_files(&self.linked())?.into_iter().rev() {
-            let (end, next_sequence) = written_end(&disk, file_id)?;
+            let (end, next_sequence) = written_end(&disk, file_id, self.indexed())?;
             // A recovery has cut off its first group. The index may have its position there.
             let is_cut = end > 0 && fs::metadata(self.linked().join(file_name(file_id)))?.len() == end;
             if end > FILE_HEADER_BYTES as u64 || is_cut {
@@ -311,7 +336,8 @@ impl<'a> Records<'a> {
     fn may_have_lost_end(&self, (last_file_id, end): WrittenEnd) -> io::Result<bool> {
         let disk = Folder::new(&self.linked(), true)?;
         if self.acknowledged.is_some() {
-            let next_sequence = if last_file_id == 0 { None } else { written_end(&disk, last_file_id)?.1 };
+            let next_sequence =
+                if last_file_id == 0 { None } else { written_end(&disk, last_file_id, self.indexed())?.1 };
             return Ok(self.file_with_lost_end(last_file_id, next_sequence).is_some());
         }
 
@@ -338,16 +364,16 @@ impl<'a> Records<'a> {
         if !self.link_newer()? || (file_id != 0 && !log_files(&linked)?.contains(&file_id)) {
             return Ok(false);
         }
-        Ok(file_id == 0 || written_end(&Folder::new(&linked, true)?, file_id)?.0 >= position)
+        Ok(file_id == 0 || written_end(&Folder::new(&linked, true)?, file_id, self.indexed())?.0 >= position)
     }
 
-    fn save(&self, end: WrittenEnd) -> io::Result<u64> {
+    fn save(&self, end: WrittenEnd) -> io::Result<Saved> {
+        check_indexed_end(self.indexed(), end)?;
         let saved = self.place.unfinished().join("records");
         fs::create_dir_all(&saved)?;
         // A broken end that nobody can read is a reason to warn, too.
         let may_have_lost_end = !self.place.has_kept_writes && self.may_have_lost_end(end).unwrap_or(true);
-        let bytes = keep_whole(&self.linked(), &saved, self.store_id, end, self.held.is_some())?;
-        check_indexed_end(&saved, self.store_id, end)?;
+        let mut records = self.keep_whole(&saved, end)?;
         if may_have_lost_end {
             tracing::warn!(
                 path = %self.place.from.display(),
@@ -355,23 +381,76 @@ impl<'a> Records<'a> {
             );
         }
 
-        let bytes = bytes + self.save_borrowed(&saved)?;
+        self.save_borrowed(&saved, &mut records)?;
         fs::set_permissions(&saved, fs::metadata(self.place.from.join("records"))?.permissions()).ok();
-        sync_folder(&saved).map(|()| bytes)
+        sync_folder(&saved).map(|()| records)
+    }
+
+    /// Puts copies in the place of links to files that the broker still writes to. On another file system, copies everything to `saved`.
+    fn keep_whole(&self, saved: &Path, log_end: WrittenEnd) -> io::Result<Saved> {
+        let linked = self.linked();
+        let index = self.index.borrow();
+        let names = names(&linked)?;
+        let files = names.iter().filter_map(|name| file_id_of(name));
+        let newest_moved = files.filter(|file_id| FileKind::of(*file_id) == FileKind::Moved).max();
+        // The page cache can hold what was there before a direct write of the broker.
+        let disk = Folder::new(&linked, true)?;
+
+        let mut records = Saved::default();
+        for name in names {
+            let (source, target) = (linked.join(&name), saved.join(&name));
+            // The link must not be written to: it is the broker's own file.
+            let own = beside(&target, ".tmp");
+            let replace = |copied: Copied| fs::rename(&own, &target).map(|()| copied);
+            let owner = owner_of(&name).map(|file_id| (FileKind::of(file_id), file_id));
+            let copied = match (owner, log_end) {
+                _ if name == index.name => {
+                    replace(Copied { bytes: copy(&source, &own, index.length_bytes)?, zeroed: Vec::new() })?
+                }
+                (Some((FileKind::Moved, file_id)), _) if Some(file_id) == newest_moved => {
+                    replace(copy_whole(&disk, &source, &own)?)?
+                }
+                (Some((FileKind::Log, file_id)), (last, end)) if file_id == last => {
+                    replace(copy_from_device(&disk, &source, &own, Some(end))?)?
+                }
+                (Some((FileKind::Log, file_id)), (last, _)) if file_id < last && has_unused_end(&disk, &name)? => {
+                    // The index may know runs behind a broken group.
+                    let is_indexed = file_id < index.position.file_id;
+                    let end = if is_indexed { None } else { Some(written_end(&disk, file_id, index.position)?.0) };
+                    replace(copy_from_device(&disk, &source, &own, end)?)?
+                }
+                _ if owner.is_none_or(|(kind, file_id)| kind == FileKind::Log && file_id > log_end.0) => {
+                    fs::remove_file(source)?;
+                    continue;
+                }
+                _ if self.held.is_some() => copy_whole(&disk, &source, &target)?,
+                _ => {
+                    let file = File::open(&source)?;
+                    file.sync_all()?;
+                    Copied { bytes: file.metadata()?.len(), zeroed: Vec::new() }
+                }
+            };
+
+            if let Some((FileKind::Log, file_id)) = owner {
+                check_zeroed(file_id, &copied, index.position)?;
+            }
+            records.add(&self.place.from.join("records").join(name), copied);
+        }
+        Ok(records)
     }
 
     /// The backup owns its segments. They are no links, because Kafka writes to its files if people go back to it.
-    fn save_borrowed(&self, saved: &Path) -> io::Result<u64> {
-        let (from, mut bytes) = (&self.place.from, 0);
+    fn save_borrowed(&self, saved: &Path, records: &mut Saved) -> io::Result<()> {
+        let from = &self.place.from;
         for (name, path) in &self.borrowed {
             // A copy onto a link would empty the broker's file.
             if saved.join(name).try_exists()? {
                 continue;
             }
             for source in [from.join(path), from.join("records").join(name)] {
-                match copy(&source, &saved.join(name), u64::MAX) {
+                match copy_whole(&Folder::new(parent(&source), false)?, &source, &saved.join(name)) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                    copied => bytes += copied?,
+                    copied => records.add(&source, copied?),
                 }
                 break;
             }
@@ -379,7 +458,7 @@ impl<'a> Records<'a> {
         if borrowed::read_list(from)? != self.borrowed {
             return Err(io::Error::other("the adoption of Kafka's files was finished meanwhile; try again"));
         }
-        Ok(bytes)
+        Ok(())
     }
 }
 
@@ -401,14 +480,14 @@ fn for_all<T>(all: &[&Records], step: impl Fn(&Records) -> io::Result<T>) -> io:
     all.iter().map(|records| step(records).map_err(|error| records.place.failed(&error))).collect()
 }
 
-fn save_records(places: &[Place]) -> io::Result<Vec<u64>> {
+fn save_records(places: &[Place]) -> io::Result<Vec<Saved>> {
     let found = places.iter().map(|place| Records::of(place).map_err(|error| place.failed(&error)));
     let found = found.collect::<io::Result<Vec<Option<Records>>>>()?;
     let all: Vec<&Records> = found.iter().flatten().collect();
     let mut ends = link_at_one_moment(&all)?.into_iter();
     let save = |records: &Option<Records>| match records.as_ref().and_then(|records| Some((records, ends.next()?))) {
         Some((records, end)) => records.save(end).map_err(|error| records.place.failed(&error)),
-        None => Ok(0),
+        None => Ok(Saved::default()),
     };
     found.iter().map(save).collect()
 }
@@ -417,8 +496,7 @@ fn save_records(places: &[Place]) -> io::Result<Vec<u64>> {
 fn link_at_one_moment(all: &[&Records]) -> io::Result<Vec<WrittenEnd>> {
     let mut unanswered = 0;
     for _ in 0..ATTEMPTS {
-        let link = |records: &Records| link_all(&records.place.from.join("records"), &records.linked(), names);
-        if for_all(all, link)?.contains(&false) {
+        if for_all(all, |records| records.link())?.contains(&false) {
             continue;
         }
         if all.len() == 1 {
@@ -524,76 +602,30 @@ fn link_all(records: &Path, linked: &Path, list: impl Fn(&Path) -> io::Result<BT
     Ok(true)
 }
 
-/// Puts copies in the place of links to files that the broker still writes to. With `all`, copies everything to `saved`.
-fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: WrittenEnd, all: bool) -> io::Result<u64> {
-    let mut whole = None;
-    for copy in copy::find_in(linked, store_id)? {
-        let name = copy.path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
-        let length = fs::read_to_string(linked.join(format!("{name}.length")))?;
-        let length = length.parse().map_err(io::Error::other)?;
-        let Some(until) = copy.up_to(length)? else { continue };
-        if copy.has_mark_in(until..length)? {
-            let what = format!("records/{name} is damaged; restart the broker, which writes it anew, and try again");
-            return Err(io::Error::other(what));
-        }
-        whole = Some((name, until));
-        break;
-    }
-    let Some((index_name, index_bytes)) = whole else {
-        let what = "there is no copy of the index yet; start the broker with this version of ottla once, and try again. If it does not start, copy the folder with `cp -a`";
-        return Err(io::Error::other(what));
-    };
-    let names = names(linked)?;
-    let files: BTreeSet<u64> = names.iter().filter_map(|name| file_id_of(name)).collect();
-    // The page cache can hold what was there before a direct write of the broker.
-    let disk = Folder::new(linked, true)?;
-    let newest_moved = files.iter().copied().rfind(|file_id| FileKind::of(*file_id) == FileKind::Moved);
-    let mut bytes = 0;
-    for name in names {
-        let (source, target) = (linked.join(&name), saved.join(&name));
-        let length = match (owner_of(&name).map(|file_id| (FileKind::of(file_id), file_id)), log_end) {
-            _ if name == index_name => Some(index_bytes),
-            (Some((FileKind::Moved, file_id)), _) if Some(file_id) == newest_moved => Some(u64::MAX),
-            (Some((FileKind::Log, file_id)), (last, end))
-                if file_id == last || (file_id < last && has_unused_end(&disk, &name)?) =>
-            {
-                let end = if file_id == last { end } else { written_end(&disk, file_id)?.0 };
-                // The link must not be written to: it is the broker's own file.
-                let own = beside(&target, ".tmp");
-                bytes += copy_from_device(&disk, &name, make_file_like(&source, &own)?, end)?;
-                fs::rename(own, &target)?;
-                continue;
-            }
-            (Some((FileKind::Moved | FileKind::Segment, _)), _) => None,
-            (Some((FileKind::Log, file_id)), (last, _)) if file_id < last => None,
-            (Some((FileKind::Log, _)) | None, _) => {
-                fs::remove_file(source)?;
-                continue;
-            }
-        };
-        bytes += match length {
-            Some(length) => {
-                let own = beside(&target, ".tmp");
-                let copied = copy(&source, &own, length)?;
-                fs::rename(own, &target)?;
-                copied
-            }
-            None if all => copy(&source, &target, u64::MAX)?,
-            None => {
-                let file = File::open(&source)?;
-                file.sync_all()?;
-                file.metadata()?.len()
-            }
-        };
-    }
-    Ok(bytes)
-}
-
 /// The broker cuts a full file only after its next sync. A link would then be shorter than the backup's manifest says.
 fn has_unused_end(disk: &Folder, name: &str) -> io::Result<bool> {
     let file = disk.open_for_read(name, Through::Device)?;
-    let last_block = file.read_at(file.len()?.saturating_sub(BLOCK_BYTES as u64), BLOCK_BYTES)?;
-    Ok(last_block.iter().all(|byte| *byte == 0))
+    match file.read_at(file.len()?.saturating_sub(BLOCK_BYTES as u64), BLOCK_BYTES) {
+        Err(error) if is_loss(&error) => Ok(true),
+        last_block => Ok(last_block?.iter().all(|byte| *byte == 0)),
+    }
+}
+
+/// A start from the backup reads the groups from the index's position on, and would end at zeros.
+fn check_zeroed(file_id: u64, copied: &Copied, indexed: Position) -> io::Result<()> {
+    let is_needed = |part: &&Range<u64>| {
+        part.end > FILE_HEADER_BYTES as u64 && (file_id, part.end) > (indexed.file_id, indexed.position)
+    };
+    match copied.zeroed.iter().find(is_needed) {
+        Some(part) => Err(unreadable_end(&format!("{} cannot be read at byte {}", file_name(file_id), part.start))),
+        None => Ok(()),
+    }
+}
+
+fn unreadable_end(what: &str) -> io::Error {
+    io::Error::other(format!(
+        "{what}. The newest records may be there. If the broker runs, try again in two minutes. Otherwise copy the folder, and this file with `dd bs=4096 conv=noerror,sync`. Then run `ottla store repair`, and try again"
+    ))
 }
 
 fn damaged(what: &str) -> io::Error {
@@ -607,87 +639,9 @@ fn lost_end(file_id: u64) -> io::Error {
 }
 
 /// The index knows only synced groups. So it proves a lost end also after a power failure, and without an end mark.
-fn check_indexed_end(saved: &Path, store_id: Uuid, end: WrittenEnd) -> io::Result<()> {
-    let mut last = LastPosition(None);
-    for copy in copy::find_in(saved, store_id)? {
-        copy.replay(|changes| {
-            WriteBatch::from_data(changes).iterate_cf(&mut last);
-            io::Result::Ok(())
-        })?;
-    }
-
-    let Some(Position { file_id, position, .. }) = last.0 else { return Ok(()) };
+fn check_indexed_end(Position { file_id, position, .. }: Position, end: WrittenEnd) -> io::Result<()> {
     let has_groups = position > FILE_HEADER_BYTES as u64;
     if has_groups && end < (file_id, position) { Err(lost_end(file_id)) } else { Ok(()) }
-}
-
-/// Finds the index's position among its changes.
-struct LastPosition(Option<Position>);
-
-impl WriteBatchIteratorCf for LastPosition {
-    fn put_cf(&mut self, family_id: u32, key: &[u8], value: &[u8]) {
-        const DEFAULT_FAMILY_ID: u32 = 0;
-        if family_id == DEFAULT_FAMILY_ID && key == MetaKey::Position.encode() {
-            self.0 = Position::decode(value).ok();
-        }
-    }
-
-    fn delete_cf(&mut self, _: u32, _: &[u8]) {}
-
-    fn merge_cf(&mut self, _: u32, _: &[u8], _: &[u8]) {}
-}
-
-/// Where the complete groups of a record file end, and the sequence number of the next one if a header tells it.
-/// The broker may be writing the ones behind.
-fn written_end(disk: &Folder, file_id: u64) -> io::Result<(u64, Option<u64>)> {
-    let name = file_name(file_id);
-    let mut ended_at = None;
-    loop {
-        let file = disk.open_for_read(&name, Through::Device)?;
-        let seed = match FileHeader::decode(&file.read_at(0, FILE_HEADER_BYTES)?) {
-            Ok(header) => Some(header.seed),
-            Err(_) => seed_of_groups(&file, file_id).map_err(io::Error::other)?,
-        };
-        let found = Walked::new(file, seed.unwrap_or(Seed { file_id, salt: 0 })).and_then(|mut walked| match seed {
-            Some(_) => end_of_groups(&mut walked),
-            None => Ok((0, None, walked.holds_anything(FILE_HEADER_BYTES as u64)?)),
-        });
-
-        let (end, next_sequence, is_damaged) = found.map_err(io::Error::other)?;
-        if !is_damaged {
-            return Ok((end, next_sequence));
-        }
-        if ended_at == Some(end) {
-            return Err(damaged(&format!("{name} is damaged at byte {end}")));
-        }
-        // The broker may have written more meanwhile.
-        ended_at = Some(end);
-    }
-}
-
-/// As [`written_end`]. Also returns whether a later group says that the first broken one was synced.
-fn end_of_groups(walked: &mut Walked) -> Result<(u64, Option<u64>, bool), StoreError> {
-    let start = FILE_HEADER_BYTES as u64;
-    let (mut position, mut synced_through) = (start, 0);
-    while let Some(group) = walked.group_at(position)? {
-        synced_through = synced_through.max(group.header.synced_through);
-        position = group.end;
-    }
-
-    let file_id = walked.seed.file_id;
-    let mut end = start;
-    let mut next = None;
-    while let Some((header, _)) = walked.header(end)? {
-        let cursor = Cursor { file_id, position: end, sequence: header.sequence, group_crc: header.previous_crc };
-        next = Some(header.sequence);
-        let Some(group) = walked.group(&cursor, synced_through)? else { break };
-        (end, next) = (group.end, Some(header.sequence + 1));
-    }
-
-    // If the file's first header is broken, only the one after it tells a missing sequence number.
-    let is_damaged = walked
-        .any_header(end, |_, header| header.synced_through >= *next.get_or_insert(header.sequence.saturating_sub(1)))?;
-    Ok((end, next, is_damaged))
 }
 
 /// Copies the metadata, and marks them as a backup. Their database may be open: while no file appears or goes, it only adds to the ends of files.
@@ -701,10 +655,10 @@ fn save_quorum(from: &Path, to: &Path, mark: MarkRestored) -> io::Result<()> {
         // The mark must not be newer than the log.
         let mut in_order = Vec::from_iter(&before);
         in_order.sort_by_key(|name| *name != QUORUM_SYNC_MARK);
-        let copied = in_order.iter().try_for_each(|name| copy(&from.join(name), &to.join(name), u64::MAX).map(drop));
+        let copied = in_order.iter().try_for_each(|name| copy_small(&from.join(name), &to.join(name)));
         let after: BTreeSet<String> = names(from)?.into_iter().filter(is_data).collect();
-        if before == after && copied.is_ok() {
-            match mark(to) {
+        if before == after {
+            match copied.and_then(|()| mark(to)) {
                 Ok(()) => return sync_folder(to),
                 Err(error) => last_error = Some(error),
             }

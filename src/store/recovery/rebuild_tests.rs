@@ -343,7 +343,7 @@ fn a_backup_of_a_store_in_use_has_everything_from_before_it() {
 }
 
 #[test]
-fn a_backup_needs_the_first_group_of_the_newest_file_but_not_its_header() {
+fn a_backup_needs_no_header_before_the_position_of_its_index() {
     for position in [10, BLOCK_BYTES + 10] {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("log");
@@ -357,16 +357,41 @@ fn a_backup_needs_the_first_group_of_the_newest_file_but_not_its_header() {
         bytes[position] ^= 1;
         fs::write(path.join("records/1.rec"), bytes).expect("write");
         let to = folder.path().join("backup");
-        let result = backup::back_up(&path, &to, &[], &[]);
-
-        if position < BLOCK_BYTES {
-            result.expect("a backup");
-            assert_eq!(open(&to).partitions().expect("partitions").len(), 2);
-        } else {
-            let error = result.expect_err("refused");
-            assert!(error.to_string().contains("1.rec is damaged"), "{error}");
-        }
+        backup::back_up(&path, &to, &[], &[]).expect("a backup");
+        assert_eq!(open(&to).partitions().expect("partitions").len(), 2);
     }
+}
+
+#[test]
+fn a_backup_needs_the_groups_behind_the_position_of_its_index() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [path, to] = ["log", "backup"].map(|name| folder.path().join(name));
+    let local_id = with_one_run(&path);
+    let older_copies = files_ending_in(&path.join("records"), ".index");
+    let file = path.join("records/1.rec");
+    let last_used = fs::read(&file).expect("read").iter().rposition(|byte| *byte != 0).expect("a group");
+
+    let store = open(&path);
+    for offset in 1..3 {
+        write(&store, Write::Append(append_of(local_id, offset, 1, 100))).expect("append");
+    }
+    block_on(store.close()).expect("close");
+    drop(store);
+    put_back(&path.join("records"), ".index", &older_copies);
+
+    let mut bytes = fs::read(&file).expect("read");
+    bytes[(last_used + 1).next_multiple_of(BLOCK_BYTES) + 10] ^= 1;
+    fs::write(file, bytes).expect("write");
+    let error = backup::back_up(&path, &to, &[], &[]).expect_err("refused");
+    assert!(error.to_string().contains("1.rec is damaged"), "{error}");
+}
+
+#[test]
+fn an_unreadable_note_of_a_damaged_index_counts() {
+    let folder = tempfile::tempdir().expect("a folder");
+    assert_eq!(crate::folder::damaged_index(folder.path()), None);
+    fs::create_dir(folder.path().join("index.damaged")).expect("a folder");
+    assert!(crate::folder::damaged_index(folder.path()).is_some());
 }
 
 #[test]
