@@ -1,13 +1,14 @@
 //! The active controller's answers to `ottla nodes`. On any other node they fail with [`ClusterError::NotLeader`].
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::balancing::bytes_per_s;
 use super::decide::nodes;
 use super::decide::placement::is_cordoned;
-use super::decide::plan::{Facts, plan, summary};
+use super::decide::plan::{Facts, Usage, plan, summary};
 use super::decide::restarts::{self, QuorumView};
 use super::metadata::balance::NodeMark;
 use super::voter::Voter;
@@ -79,6 +80,13 @@ impl Cluster {
             pinned_partitions: image.pinned_count(),
             plan: summary,
         })
+    }
+
+    /// What the running brokers have last reported.
+    pub async fn reported_usage(&self) -> Result<BTreeMap<BrokerId, Arc<Usage>>, ClusterError> {
+        let voter = self.active_controller()?;
+        voter.await_reports().await;
+        Ok(voter.observations.lock().usage())
     }
 
     pub async fn may_restart(&self, config: &BrokerConfig, id: BrokerId) -> Result<Verdict, ClusterError> {

@@ -6,6 +6,7 @@ mod last_copies;
 use arc_swap::ArcSwap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
@@ -39,7 +40,9 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
         let image = cluster.image();
         // A controller forgets the reports when it or this broker has been away.
         let active_brokers = image.brokers().filter(|broker| broker.is_active()).count();
-        let situation = Some((cluster.leader(), active_brokers));
+        // It must hear of damage at once, because it refuses to unregister the last intact copy.
+        let gaps = replicas.pending_changes.gaps.load(Ordering::Acquire);
+        let situation = Some((cluster.leader(), active_brokers, gaps));
         if !image.can_balance() || !image.is_active(cluster.node_id()) {
             reported_in = None;
             continue;

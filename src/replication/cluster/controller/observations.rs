@@ -97,10 +97,13 @@ impl Observations {
         !self.active.contains(&id) && seen_at.is_some_and(|at| at.elapsed() >= time)
     }
 
+    pub fn usage(&self) -> BTreeMap<BrokerId, Arc<Usage>> {
+        self.reports.iter().map(|(id, (_, usage))| (*id, Arc::clone(usage))).collect()
+    }
+
     pub fn facts(&self, image: &MetadataImage, dead_after: Duration) -> Facts {
         let mut dead = image.brokers_and_hosts();
         dead.retain(|id| self.is_down_for(*id, dead_after) && image.hold(*id).is_none());
-        let usage = self.reports.iter().map(|(id, (_, usage))| (*id, Arc::clone(usage))).collect();
-        Facts { usage, dead, strays: self.stray_reports(image) }
+        Facts { usage: self.usage(), dead, strays: self.stray_reports(image) }
     }
 }

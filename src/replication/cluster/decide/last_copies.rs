@@ -1,18 +1,53 @@
 //! Finds the partitions whose records depend on one broker, before the cluster forgets that broker.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use super::losses::is_counted_on;
+use super::plan::Usage;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::record::PartitionState;
-use crate::types::BrokerId;
+use crate::types::{BrokerId, TopicIdPartition};
 
 /// A message names no more partitions than these.
 const MOST_NAMED: usize = 5;
 
 /// Says of which partitions no other registered broker is known to have all records. `None` if there are none.
 pub fn held_by(image: &MetadataImage, id: BrokerId) -> Option<String> {
+    match name_partitions(image, &|_, state| depends_on(image, state, id)) {
+        Some(named) => Some(format!("Broker {id} has the only complete replica of these partitions: {named}")),
+        None => super::forgotten_replicas::awaited(image, id),
+    }
+}
+
+/// Says of which partitions the other complete replicas have all reported damage. The metadata do not show that: the last
+/// member of an ISR stays in it.
+pub fn needed_for_mending(
+    image: &MetadataImage,
+    usage: &BTreeMap<BrokerId, Arc<Usage>>,
+    id: BrokerId,
+) -> Option<String> {
+    let is_needed = |partition: &TopicIdPartition, state: &PartitionState| {
+        let is_damaged = |other: BrokerId| usage.get(&other).is_some_and(|usage| usage.damaged.contains(partition));
+        let others = || state.replicas.iter().copied().filter(|other| *other != id && image.broker(*other).is_some());
+        let has_intact_copy = || others().any(|other| state.isr.contains(&other) && !is_damaged(other));
+
+        state.replicas.contains(&id) && others().any(is_damaged) && !has_intact_copy()
+    };
+    let named = name_partitions(image, &is_needed)?;
+    Some(format!(
+        "Broker {id} may have the last intact copy of records that are damaged on the other replicas of these partitions: {named}"
+    ))
+}
+
+/// `None` if no partition is meant.
+fn name_partitions(
+    image: &MetadataImage,
+    is_meant: &dyn Fn(&TopicIdPartition, &PartitionState) -> bool,
+) -> Option<String> {
     let mut partitions = image.topics().flat_map(|topic| {
-        let held = topic.partitions.iter().enumerate().filter(move |(_, state)| depends_on(image, state, id));
-        held.map(move |(index, _)| format!("{}-{index}", topic.name))
+        let meant = topic.partitions_by_id().filter(|(id, state)| is_meant(id, state));
+        meant.map(move |(id, _)| format!("{}-{}", topic.name, id.partition))
     });
 
     let named = partitions.by_ref().take(MOST_NAMED).collect::<Vec<_>>().join(", ");
@@ -20,10 +55,7 @@ pub fn held_by(image: &MetadataImage, id: BrokerId) -> Option<String> {
         0 => String::new(),
         count => format!(" and {count} more"),
     };
-    if named.is_empty() {
-        return super::forgotten_replicas::awaited(image, id);
-    }
-    Some(format!("Broker {id} has the only complete replica of these partitions: {named}{rest}"))
+    (!named.is_empty()).then(|| format!("{named}{rest}"))
 }
 
 fn depends_on(image: &MetadataImage, state: &PartitionState, id: BrokerId) -> bool {

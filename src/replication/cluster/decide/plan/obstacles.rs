@@ -50,7 +50,7 @@ impl Obstacles {
 fn advice(cause: Cause) -> String {
     match cause {
         Cause::NoLeader => "no running broker is known to have all records. Start the brokers that are down. To go on without their records, remove them with `--lose-records`, and run `ottla leader-election --election-type unclean` where another replica runs".into(),
-        Cause::Damage => "the leader has damaged records, which another replica may still have. Start the brokers that are down. If one is gone for good, use `ottla cluster unregister`".into(),
+        Cause::Damage => "the leader has damaged records, which another replica may still have. Start the brokers that are down. If one is gone for good, use `ottla cluster unregister --force`".into(),
         Cause::TooFewBrokers => "too few brokers remain that run and are not cordoned. Add or start a node, or remove this one with --fewer-replicas".into(),
         Cause::NoSpace => format!("no other broker would stay below {FULL_PERCENT} % of its disk budget. Add a node or disk space, or lower the retention"),
         Cause::TargetAway => "the brokers that could take a replica are down or restart. Wait for them, or remove them too".into(),
