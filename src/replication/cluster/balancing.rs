@@ -226,7 +226,7 @@ impl Rounds {
         let mut progress = summary::summarize(&image, &facts, &plan, bytes_per_s(config));
         let mut stalled = self.stalled(&image, &facts);
         stalled.extend(self.refused_drops.sentence(&image));
-        stalled.extend(drops_that_wait_for_mending(&image, &facts));
+        stalled.extend(moves_that_wait_for_mending(&image, &facts));
         progress.obstacles.extend_from_slice(&stalled);
         voter.observations.lock().stalled = stalled;
 
@@ -278,17 +278,19 @@ impl Rounds {
     }
 }
 
-fn drops_that_wait_for_mending(image: &MetadataImage, facts: &Facts) -> Option<String> {
+fn moves_that_wait_for_mending(image: &MetadataImage, facts: &Facts) -> Option<String> {
     let is_damaged = |id: &TopicIdPartition| {
-        let usage = shrinking::verifier(image, id).and_then(|broker| facts.usage.get(&broker));
+        // A new replica copies from the leader.
+        let source = shrinking::verifier(image, id).or_else(|| image.partition(id).map(|state| state.leader));
+        let usage = source.and_then(|broker| facts.usage.get(&broker));
         usage.is_some_and(|usage| usage.damaged.contains(id))
     };
     let ids: Vec<TopicIdPartition> = image.balancer_moves().map(|(id, _)| id).filter(is_damaged).collect();
 
     (!ids.is_empty()).then(|| {
         format!(
-            "{} cannot lose a replica yet: the one that stays has damaged records. Start the other replicas' brokers, \
-             or run `ottla cluster unregister` for one that is gone for good.",
+            "{} cannot move or lose a replica yet: the one that is read for that has damaged records. Start the other \
+             replicas' brokers, or run `ottla cluster unregister --force` for one that is gone for good.",
             name_partitions(image, &ids)
         )
     })
