@@ -426,7 +426,11 @@ impl ReplicaManager {
         if let Some(known) = known {
             // After the lock, because it may wait for the partition's state to load.
             drop(creating);
+            let gets_others = state.replicas.len() > 1 && known.leadership().replicas == 1;
             wanted.apply_state(&known);
+            if gets_others && known.log().end_offset() > 0 {
+                known.find_given_up();
+            }
             self.led_anew.add(id);
             return;
         }
@@ -512,6 +516,9 @@ impl ReplicaManager {
         if partition.gap().is_some() {
             // The mender finds the partition only now.
             self.pending_changes.mend.add(row.id);
+        }
+        if partition.has_given_up() {
+            self.pending_changes.given_up.add(row.id);
         }
         if wanted.state.is_reassigning() {
             // The verifier finds the partition only now.

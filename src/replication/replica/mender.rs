@@ -7,10 +7,12 @@
 mod archive;
 mod connections;
 mod deleted_values;
+mod newcomers;
 mod outdated;
 
 pub use connections::Connections;
 pub(super) use connections::request;
+pub(super) use newcomers::watch as watch_newcomers;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
@@ -129,7 +131,9 @@ async fn mend(replicator: Arc<Replicator>, partition: Arc<Partition>, turns: Arc
                 warn!(%topic, partition = index, %error, "cannot mend damaged records; trying again");
                 LONG_PAUSE
             }
-            _ if was_mended => LONG_PAUSE,
+            _ if was_mended && partition.is_mended() => LONG_PAUSE,
+            // The attempt has found a gap.
+            _ if was_mended => Duration::ZERO,
             _ if partition.is_mended() => {
                 info!(%topic, partition = index, "this replica has all records again that any replica has");
                 Duration::ZERO
@@ -192,7 +196,7 @@ impl<'a> Attempt<'a> {
         own_epoch(replicator)?;
         let state = image.partition(&partition.id())?.clone();
         let mut others: Vec<BrokerId> = state.replicas.to_vec();
-        // A broker that people have unregistered does not come back.
+        // Nobody waits for a broker that people have unregistered. If it comes back, it is asked then (`newcomers.rs`).
         others.retain(|id| *id != replicator.replicas.broker_id() && image.broker(*id).is_some());
         others.sort_by_key(|id| *id != state.leader);
         let connections =
@@ -219,6 +223,10 @@ impl<'a> Attempt<'a> {
         let Some(_unchanged) = log.keep_content() else { return Ok(()) };
         partition.retry_unread_rows().map_err(LogError::from)?;
         self.is_compacted |= partition.has_compacted_part()?;
+        self.store_copied_holes().await?;
+        if self.ask_newcomers().await? {
+            return Ok(());
+        }
         // Without a gap, the fetcher changes the log.
         if partition.gap().is_some() && self.others.contains(&self.state.leader) {
             self.follows_leader = self.compare_with_leader().await?;
@@ -324,14 +332,18 @@ impl<'a> Attempt<'a> {
         } else if !self.apply(patch, outcome).await? {
             return Ok(None);
         }
-        if partition.note_mended(offsets.start..end, outcome) {
+        let is_news = partition.note_mended(offsets.start..end, outcome);
+        if outcome == Outcome::Lost {
+            partition.note_asked_for_lost(&self.others);
+        }
+        if is_news {
             let (topic, index, from, to) = (partition.topic(), partition.id().partition, offsets.start, end - 1);
             match (outcome, damage) {
                 (Outcome::Lost, Some(error)) => {
                     error!(%topic, partition = index, from, to, %error, "no replica has these damaged records; to go on without them, stop one of the brokers and run `ottla store repair`");
                 }
                 (Outcome::Hole, _) => {
-                    warn!(%topic, partition = index, from, to, replicas = ?self.others, "records are missing, and a replica or the bucket that may have them does not answer; consumers wait there. Bring it back, or run `ottla cluster unregister` for a broker that is gone for good");
+                    warn!(%topic, partition = index, from, to, replicas = ?self.others, "records are missing, and a replica or the bucket that may have them does not answer; consumers wait there. Bring it back, or run `ottla cluster unregister --force` for a broker that is gone for good");
                 }
                 (Outcome::Awaited, _) => {
                     warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer, and the bucket if there is one. If all replicas log this for the same offsets, stop one broker and run `ottla store repair`");
@@ -446,6 +458,9 @@ impl<'a> Attempt<'a> {
         };
 
         if outcome == Outcome::Done {
+            if has_holes && !is_complete {
+                self.give_up(patch, &answers).await?;
+            }
             let log = self.partition.log();
             // In the compacted part, offsets without records are normal.
             let dirty_from = log.clean_end()?.max(log.purged_end()?).max(patch.offsets.start);

@@ -11,6 +11,7 @@ mod archive;
 mod damage;
 mod eviction;
 mod forks;
+mod given_up;
 mod handover;
 mod lagging;
 mod lease;
@@ -30,6 +31,7 @@ mod transactions;
 
 use damage::Gap;
 pub use damage::{Damage, Offer, Outcome};
+pub use given_up::GivenUp;
 pub use replication::{LeaderLog, Location};
 
 use arc_swap::ArcSwap;

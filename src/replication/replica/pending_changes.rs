@@ -25,6 +25,8 @@ pub struct PendingChanges {
     pub scrubbed: Gathered<TopicIdPartition>,
     /// Some of their records are damaged here ([`super::mender`]).
     pub mend: Gathered<TopicIdPartition>,
+    /// They go on without some records, which a replica that comes later may have.
+    pub given_up: Gathered<TopicIdPartition>,
     /// Partitions whose reassignment waits until a replica has verified its log.
     pub handover: Gathered<TopicIdPartition>,
     /// This broker leads them, and a follower must copy them anew before it can be in sync.

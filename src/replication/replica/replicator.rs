@@ -52,6 +52,7 @@ impl Replicator {
             leaving::confess_scrubbed(&replicator),
             leaving::give_way(&replicator),
             mender::keep(&replicator),
+            mender::watch_newcomers(&replicator),
             handover::keep(&replicator),
             draining::keep(&replicator),
             draining::keep_elr_complete(&replicator),

@@ -26,6 +26,8 @@ pub const MATCHED_EPOCH: &[u8] = b"matched-epoch";
 pub const HIGH_WATERMARK: &[u8] = b"high-watermark";
 /// The first offset that may be missing within the log, because `ottla store repair` has removed records. The replica copies them from another one.
 pub const GAP: &[u8] = crate::store::check::GAP;
+/// Replaces [`GAP`] for the holes that no replica could fill, and says who was asked (`partition/given_up.rs`).
+pub const GIVEN_UP: &[u8] = b"given-up";
 /// Set if the log may have been longer before the repair.
 pub const LOST_END: &[u8] = crate::store::check::LOST_END;
 /// Replaces [`GAP`] in `__transaction_state` if no other replica could fill it: records below this offset may be lost for good.
@@ -94,8 +96,11 @@ impl Rows {
     }
 
     pub fn number(&self, name: &[u8]) -> Option<i64> {
-        let (_, value) = self.0.iter().find(|(key, _)| key == name)?;
-        value.as_ref().try_into().ok().map(i64::from_be_bytes)
+        self.bytes(name)?.try_into().ok().map(i64::from_be_bytes)
+    }
+
+    pub fn bytes(&self, name: &[u8]) -> Option<&[u8]> {
+        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_ref())
     }
 }
 

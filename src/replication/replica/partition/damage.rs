@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use tracing::{error, warn};
 
-use super::{Partition, ReplicaError, rows};
+use super::{GivenUp, Partition, ReplicaError, rows};
 use crate::cluster::PartitionState;
 use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
@@ -47,6 +47,12 @@ pub struct Damage {
     holes: Vec<Range<i64>>,
     /// Damaged records that no replica has. So this one is as good as the others, and may be in sync.
     pub lost: Vec<Range<i64>>,
+    /// The replicas that were last asked for them.
+    pub(super) asked_for_lost: Vec<BrokerId>,
+    /// Holes that no replica could fill. They are no gap.
+    pub(super) given_up: Option<GivenUp>,
+    /// Such holes that came from the leader, until the mender has stored them.
+    pub(super) copied_holes: Option<Range<i64>>,
     /// Whether a repair has cut records out. Unlike damaged ones, they are missing without an error.
     pub has_holes: bool,
     /// Whether the archive has given records to this log. If it is compacted, their tombstones must follow from there.
@@ -67,7 +73,7 @@ pub struct Damage {
     /// Whether the index could not say if a repair or a mending has left work to do.
     has_unread_rows: bool,
     was_repaired: bool,
-    /// Whether a reader has met lost records since the last attempt to get them.
+    /// Whether a reader has met lost records since the last attempt to get them, or there is news of given-up ones.
     wants_lost: bool,
     /// Whether the log has said that an outdated replica needs a decision.
     has_declined: bool,
@@ -176,11 +182,11 @@ impl Partition {
         self.gap.damage.lock().is_some()
     }
 
-    fn look_at_damage<T: Default>(&self, look: impl FnOnce(&Damage) -> T) -> T {
+    pub(super) fn look_at_damage<T: Default>(&self, look: impl FnOnce(&Damage) -> T) -> T {
         self.gap.damage.lock().as_deref().map(look).unwrap_or_default()
     }
 
-    fn change_damage<T>(&self, change: impl FnOnce(&mut Damage) -> T) -> T {
+    pub(super) fn change_damage<T>(&self, change: impl FnOnce(&mut Damage) -> T) -> T {
         let mut damage = self.gap.damage.lock();
         let damage = damage.get_or_insert_default();
         let result = change(damage);
@@ -207,6 +213,9 @@ impl Partition {
     }
 
     fn take_gap_from(&self, rows: &rows::Rows) {
+        if let Some(given_up) = rows.bytes(rows::GIVEN_UP).and_then(GivenUp::parse) {
+            self.set_given_up(Some(given_up));
+        }
         if let Some(offset) = rows.number(rows::GAP) {
             self.change_damage(|damage| {
                 damage.check_from(offset);
@@ -275,8 +284,7 @@ impl Partition {
         let Some(offset) = offset.filter(|offset| self.has_other_copy(*offset)) else { return false };
         let offset = offset.max(self.log.start_offset());
         if self.is_lost(offset) {
-            self.change_damage(|damage| damage.wants_lost = true);
-            self.pending_changes.mend.add(self.id());
+            self.want_lost();
             return false;
         }
         // Consumers try again and again. Nothing here may wait for a disk each time.
@@ -356,7 +364,10 @@ impl Partition {
     /// Returns false if the mender must go on.
     pub(in crate::replica) fn end_mending(&self) -> bool {
         self.change_damage(|damage| {
-            let has_work = damage.gap().is_some() || damage.wants_lost || damage.lacks_tombstones_below.is_some();
+            let has_work = damage.gap().is_some()
+                || damage.wants_lost
+                || damage.copied_holes.is_some()
+                || damage.lacks_tombstones_below.is_some();
             damage.has_mender = has_work && !self.is_gone();
             !damage.has_mender
         })
@@ -454,6 +465,12 @@ impl Partition {
             self.pending_changes.mend.add(self.id());
         }
         Ok(())
+    }
+
+    /// Has the mender make one more attempt, even without a gap.
+    pub(super) fn want_lost(&self) {
+        self.change_damage(|damage| damage.wants_lost = true);
+        self.pending_changes.mend.add(self.id());
     }
 
     /// The lost records, if somebody has wanted them since the last call.

@@ -1,0 +1,157 @@
+"""Node 2 has damaged records, and the dead node 3 has their only other copy. People give node 3 up, and it comes back."""
+
+import contextlib
+from collections.abc import Iterator
+
+from damage import values
+from disks import store
+from losses import create, write
+from nodes import Cluster, Node, eventually, tool
+from old_copies import reassign
+from removed_strays import until_described, until_down
+from replication import until_in_sync
+from runner import Schedule
+from scrubs import OFTEN, rot
+
+# Node 3 must be down soon after its kill.
+SETTINGS = OFTEN | {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}
+MENDED = "has all records again"
+REOPENED = "that a repair had given up"
+
+
+@contextlib.contextmanager
+def last_copy_on_a_dead_node() -> Iterator[tuple[Cluster, list[str]]]:
+    """Also gives what was written."""
+    with Cluster(voters=1, outside=2, settings=SETTINGS) as cluster:
+        controller, damaged, dead = cluster.nodes.values()
+        create(controller, "records", "2:3")
+        write(controller, "records", "old")
+        write(controller, "records", "new")
+        written = values(controller)
+
+        # After a clean stop, the damage cannot pass for a torn last write.
+        assert damaged.stop() == 0
+        cluster.restart(damaged)
+        until_in_sync(cluster, 2, "records")
+        dead.kill()
+        until_down(controller, dead)
+        until_described(controller, r"Leader: 2\t")
+
+        rot(damaged, b"old-17")
+        eventually("it waits for node 3", lambda: "cannot get missing records yet" in damaged.log, 30)
+        yield cluster, written
+
+
+def unregister(cluster: Cluster) -> None:
+    tool("cluster", "unregister", "--id", 3, "--force", node=cluster.nodes[1])
+    eventually("they count as lost", lambda: MENDED in cluster.nodes[2].log.partition("no replica has these damaged records")[2], 30)
+
+
+def repair(cluster: Cluster) -> None:
+    damaged = cluster.nodes[2]
+    assert damaged.stop() == 0
+    store(damaged, "repair", "--yes")
+    cluster.restart(damaged)
+
+
+def check_hole_is_passed(controller: Node) -> None:
+    until_described(controller, r"Leader: 2\t")
+    left = values(controller)
+    assert "old-17" not in left and "new-17" in left
+
+
+def until_served(cluster: Cluster, written: list[str]) -> None:
+    until_described(cluster.nodes[1], r"Leader: \d")
+    eventually("consumers get all records", lambda: values(cluster.nodes[1]) == written, 30)
+
+
+def until_copied(cluster: Cluster, node: Node) -> None:
+    eventually(f"node {node.node_id} copies the records", lambda: MENDED in node.log.partition(REOPENED)[2], 30)
+    until_described(cluster.nodes[1], rf"Isr: [\d,]*{node.node_id}")
+
+
+def check_served_without_node_3(cluster: Cluster, written: list[str]) -> None:
+    assert cluster.nodes[3].stop() == 0
+    until_described(cluster.nodes[1], r"Leader: [12]\t")
+    assert values(cluster.nodes[1]) == written
+
+
+def until_damage_is_reported(controller: Node) -> None:
+    dry_run = ("nodes", "remove", 3, "--fewer-replicas", "--dry-run")
+    eventually("the controller knows it", lambda: "has damaged records" in tool(*dry_run, node=controller, check=False), 30)
+
+
+@Schedule(seconds=12)
+def test_the_last_intact_copy_of_damaged_records_is_not_unregistered() -> None:
+    with last_copy_on_a_dead_node() as (cluster, written):
+        controller, damaged, dead = cluster.nodes.values()
+        until_damage_is_reported(controller)
+        said = tool("cluster", "unregister", "--id", 3, node=controller, check=False)
+        assert "last intact copy" in said and "records-0" in said and "--force" in said, said
+
+        cluster.restart(dead)
+        eventually("it is mended", lambda: MENDED in damaged.log, 30)
+        until_in_sync(cluster, 2, "records")
+        check_served_without_node_3(cluster, written)
+        command = ("cluster", "unregister", "--id", 3)
+        eventually("it may go", lambda: "no longer registered" in tool(*command, node=controller, check=False), 30)
+
+
+@Schedule(seconds=20)
+def test_a_repaired_replica_gets_its_records_from_an_unregistered_broker_that_returns() -> None:
+    with last_copy_on_a_dead_node() as (cluster, written):
+        _, damaged, dead = cluster.nodes.values()
+        unregister(cluster)
+        seen = len(damaged.log)
+        repair(cluster)
+        eventually("it gives the records up", lambda: MENDED in damaged.log[seen:], 30)
+        # The hole is remembered on the disk.
+        assert damaged.stop() == 0
+        cluster.restart(damaged)
+
+        cluster.restart(dead)
+        until_served(cluster, written)
+        until_copied(cluster, damaged)
+        until_in_sync(cluster, 2, "records")
+        check_served_without_node_3(cluster, written)
+
+
+@Schedule(seconds=30)
+def test_a_repaired_replica_and_its_copy_get_their_records_from_a_former_replica_that_is_added_again() -> None:
+    with last_copy_on_a_dead_node() as (cluster, written):
+        controller, damaged, dead = cluster.nodes.values()
+        unregister(cluster)
+        repair(cluster)
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+        check_hole_is_passed(controller)
+        reassign(controller, "--execute", [2, 1])
+        until_described(controller, r"\tReplicas: 2,1\t")
+
+        cluster.restart(dead)
+        reassign(controller, "--execute", [2, 1, 3])
+        until_served(cluster, written)
+        until_copied(cluster, damaged)
+        until_copied(cluster, controller)
+        until_in_sync(cluster, 3, "records")
+        check_served_without_node_3(cluster, written)
+        assert damaged.stop() == 0
+        until_described(controller, r"Leader: 1\t")
+        assert values(controller) == written
+
+
+@Schedule(seconds=25)
+def test_a_repaired_only_replica_gets_its_records_from_a_former_replica_that_is_added_again() -> None:
+    with last_copy_on_a_dead_node() as (cluster, written):
+        controller, damaged, dead = cluster.nodes.values()
+        unregister(cluster)
+        reassign(controller, "--execute", [2])
+        until_described(controller, r"\tReplicas: 2\t")
+        repair(cluster)
+        check_hole_is_passed(controller)
+
+        cluster.restart(dead)
+        reassign(controller, "--execute", [2, 3])
+        until_served(cluster, written)
+        until_copied(cluster, damaged)
+        until_in_sync(cluster, 2, "records")
+        check_served_without_node_3(cluster, written)
