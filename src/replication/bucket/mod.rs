@@ -182,7 +182,10 @@ impl Bucket {
 
         // That footer is from before a rebuild, so its pages may name replaced objects.
         let has_other_pages = earlier.pages.iter().any(|other| other.last.segment.end_offset > from_offset);
-        if previous.is_some() && has_other_pages {
+        // A rebuild gives most of its objects only a short list.
+        let first = earlier.segments.iter().chain(&previous).find(|segment| segment.end_offset > from_offset);
+        let is_short = first.is_some_and(|first| first.base_offset > from_offset);
+        if previous.is_some() && (has_other_pages || is_short) {
             return Err(page.last.segment.damaged(id, "it is lost, and no other footer names the earlier objects"));
         }
         Ok(earlier.segments.into_iter().chain(previous).chain([page.last.segment]).collect())

@@ -93,11 +93,15 @@ async fn relink(bucket: &Bucket, old: Segment, earlier: Earlier) -> Segment {
 #[tokio::test(start_paused = true)]
 async fn a_lost_object_hides_no_segment_of_a_long_rebuilt_chain() {
     // If a rebuilt chain ends in a hole, only one segment has a new footer.
-    for relinked in [298..300, 299..300] {
+    // The one before it has its old footer, or names only the segments from `short_from` on.
+    for (relinked, short_from) in [(298..300, None), (299..300, None), (299..300, Some(234)), (299..300, Some(298))] {
         let objects = Arc::default();
         let (mut segments, _) = chain(&objects, ID, 301).await;
         let bucket = open(&objects);
         let flat = |segments: &[Segment]| Earlier { pages: Vec::new(), segments: segments.to_vec() };
+        if let Some(first) = short_from {
+            segments[298] = relink(&bucket, segments[298], flat(&segments[first..298])).await;
+        }
         for index in relinked.clone() {
             segments[index] = relink(&bucket, segments[index], flat(&segments[..index])).await;
         }
@@ -116,6 +120,9 @@ async fn a_lost_object_hides_no_segment_of_a_long_rebuilt_chain() {
             assert_eq!(bucket.reachable_segments(ID, &newest, 0).await.unwrap(), segments);
         } else {
             assert!(first.unwrap_err().is_loss() && all.unwrap_err().is_loss());
+        }
+        if let Some(first) = short_from {
+            assert_eq!(bucket.segments(ID, &newest, first as i64).await.unwrap(), segments[first..]);
         }
     }
 }
