@@ -33,7 +33,7 @@ def test_a_rebuild_does_not_count_on_an_object_that_an_earlier_rebuild_has_repla
         for key, content in replaced.items():
             folder.put(key, content)
         site.start_again()
-        eventually("the chain is rebuilt", lambda: topic.fetch_error(8) == 0 and REBUILT in site.node.log)
+        eventually("the chain is rebuilt", lambda: topic.fetch_error(8) == 0 and site.node.log.count(REBUILT) >= 2)
 
         site.node.kill()
         for key in replaced:
@@ -66,6 +66,6 @@ def test_a_rebuild_does_not_count_on_the_ended_chain_of_a_topic_that_was_compact
 
         for key in ended:
             folder.delete(key)
-        same([first_offset(key) for key in topic.segments(folder)], [0, 2, 4, 6])
+        same({first_offset(key) for key in topic.segments(folder)}, {0, 2, 4, 6})
         site.start_again()
         topic.check(range(KEPT, KEPT + 8))

@@ -9,7 +9,9 @@ use tracing::{debug, warn};
 
 use super::builder::{BLOCK_BYTES, Builder, Built, random_name};
 use super::copies::{Copies, Found, own_purged_end};
-use super::orphans::{NEAREST_ANCESTORS, NOT_RESERVED, Orphans, Search, has_same_contents, may_stand_in};
+use super::orphans::{
+    NEAREST_ANCESTORS, NOT_RESERVED, Orphans, Search, has_same_contents, may_stand_in, note_original,
+};
 use super::tails::SEGMENT_BYTES;
 use super::{ArchiveError, Archiver};
 use crate::bucket::Bucket;
@@ -31,7 +33,8 @@ pub(super) struct Rebuild<'a> {
     pub bucket: &'a Bucket,
     pub partition: &'a Partition,
     pub leader_epoch: LeaderEpoch,
-    pub archive: &'a Archive,
+    /// As it was before the rebuild. Only its number follows the commits.
+    pub archive: Archive,
     /// What the new chain must cover.
     pub offsets: Range<i64>,
     pub copies: Copies<'a>,
@@ -44,16 +47,25 @@ struct Entry {
     is_lost: bool,
     /// Another object had the same records. So a garbage collector may be about to delete this name.
     was_duplicate: bool,
+    /// A garbage collector may have decided to delete this name, for any reason.
+    needs_copy: bool,
 }
 
 impl Entry {
     fn intact(segment: Segment) -> Self {
-        Self { segment, is_lost: false, was_duplicate: false }
+        Self { segment, is_lost: false, was_duplicate: false, needs_copy: false }
     }
 
     fn lost(segment: Segment) -> Self {
         Self { is_lost: true, ..Self::intact(segment) }
     }
+}
+
+/// What a commit does with the entries that need a copy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Names {
+    Kept,
+    Replaced,
 }
 
 impl Rebuild<'_> {
@@ -85,17 +97,49 @@ impl Rebuild<'_> {
         let recovered_segments = entries.iter().filter(|entry| !entry.is_lost).count() - kept_segments;
         let holes: Vec<_> = entries.iter().filter(|entry| entry.is_lost).map(|entry| entry.segment.offsets()).collect();
         if recovered_segments > 0 || !self.old_chain_works().await? {
-            self.commit(entries, &orphans).await?;
+            for entry in &mut entries {
+                entry.needs_copy = self.needs_copy(entry, &orphans);
+            }
+            let copied = if self.copies_ended_chain(&entries) {
+                self.commit(&mut entries, &orphans, Names::Kept).await?;
+                self.commit(&mut entries, &orphans, Names::Replaced).await
+            } else {
+                self.commit(&mut entries, &orphans, Names::Replaced).await?;
+                Ok(())
+            };
+
             let partition = self.partition.id().partition;
             let doubted_objects: usize = holes.iter().map(|hole| orphans.doubted_in(hole)).sum();
             warn!(topic = %self.partition.topic(), partition, recovered_segments, holes = holes.len(), doubted_objects, "rebuilt the partition's archive in the bucket");
             if doubted_objects > 0 {
                 warn!(topic = %self.partition.topic(), partition, ?holes, "the bucket has objects with these offsets, but they may be of a discarded history, or bring deleted keys back. Put the lost objects back. If that is not enough, move the wrong ones away, and set ottla.outdated.replica.policy=copy for the topic until it is readable");
             }
+            copied?;
         } else {
             debug!(topic = %self.partition.topic(), partition = self.partition.id().partition, ?holes, "a rebuild has found nothing new");
         }
         Ok(holes)
+    }
+
+    fn needs_copy(&self, entry: &Entry, orphans: &Orphans) -> bool {
+        let segment = entry.segment;
+        // The garbage collector spares what the quorum may still take. So the copies of a failed attempt count.
+        let is_current = (segment.number, segment.leader_epoch) == (self.archive.number, self.leader_epoch);
+        !entry.is_lost && !is_current && (entry.was_duplicate || orphans.maybe_freed.contains(&segment.random))
+    }
+
+    /// The garbage collector's next round deletes the objects of an ended chain, and copying them can take hours. So
+    /// a first commit must protect them under their old names.
+    fn copies_ended_chain(&self, entries: &[Entry]) -> bool {
+        let mut unlinked = entries.iter().rev().skip(LINKED_SEGMENTS);
+        self.archive.chain.is_none() && unlinked.any(|one| one.needs_copy && one.segment.number < self.archive.number)
+    }
+
+    fn check_leader(&self) -> Result<(), ArchiveError> {
+        if self.partition.elected_in() != Some(self.leader_epoch) {
+            self.partition.check_leader(self.leader_epoch)?;
+        }
+        Ok(())
     }
 
     fn replaces_whole_chain(&self) -> bool {
@@ -219,9 +263,7 @@ impl Rebuild<'_> {
         end_offset: i64,
         orphans: &Orphans,
     ) -> Result<(), ArchiveError> {
-        if self.partition.elected_in() != Some(self.leader_epoch) {
-            self.partition.check_leader(self.leader_epoch)?;
-        }
+        self.check_leader()?;
         let base_offset = self.next_offset(entries);
         let first_copy = self.copies.first_copy(base_offset..end_offset).await?;
         if first_copy > base_offset {
@@ -292,22 +334,25 @@ impl Rebuild<'_> {
         entries.extend(linked.into_iter().rev());
     }
 
-    async fn commit(&self, mut entries: Vec<Entry>, orphans: &Orphans) -> Result<(), ArchiveError> {
-        self.merge_last_holes(&mut entries);
+    /// Afterwards the entries have the committed segments.
+    async fn commit(&mut self, entries: &mut Vec<Entry>, orphans: &Orphans, names: Names) -> Result<(), ArchiveError> {
+        self.merge_last_holes(entries);
+        let first_linked = entries.len().saturating_sub(LINKED_SEGMENTS);
         let mut segments: Vec<Segment> = Vec::new();
-        for entry in &entries {
+        for entry in entries {
             let bytes_before = segments.last().map_or(0, Segment::bytes_to_end);
             let mut segment = Segment { bytes_before, ..entry.segment };
             if segment.is_hole() {
                 segment.random = orphans.reservation(&segment.offsets()).unwrap_or(NOT_RESERVED);
             }
-            let is_linked = segments.len() + LINKED_SEGMENTS >= entries.len();
-            let may_be_deleted = entry.was_duplicate || orphans.maybe_freed.contains(&segment.random);
-            if !entry.is_lost && (is_linked || may_be_deleted) {
+            if !entry.is_lost && segments.len() >= first_linked {
+                segment = self.relink(segment, orphans.earlier(&segments)).await?;
+            } else if entry.needs_copy && names == Names::Replaced {
                 // Readers follow only the linked ones. A whole list in each copy would need quadratic space.
-                let first_named = if is_linked { 0 } else { segments.len().saturating_sub(NEAREST_ANCESTORS) };
-                segment = self.relink(segment, orphans.earlier(&segments[first_named..])).await?;
+                let earlier = orphans.earlier(&segments[segments.len().saturating_sub(NEAREST_ANCESTORS)..]);
+                segment = self.relink(segment, earlier).await?;
             }
+            entry.segment = segment;
             segments.push(segment);
         }
         invariants(&segments, &self.offsets);
@@ -336,11 +381,15 @@ impl Rebuild<'_> {
             start_offset: self.offsets.start,
             change: ArchiveChange::Rebuild { chain: Box::new(chain), highest_number, purged_end },
         };
-        Ok(self.archiver.cluster.change_archive(request).await?)
+        self.archiver.cluster.change_archive(request).await?;
+        // Not from the metadata: if anything else has changed the number, a second commit must fail.
+        self.archive.number = self.archive.number.max(highest_number).saturating_add(1);
+        Ok(())
     }
 
     /// Copies a segment under a new name, with a footer that names these earlier ones.
     async fn relink(&self, old: Segment, earlier: Earlier) -> Result<Segment, ArchiveError> {
+        self.check_leader()?;
         let id = self.partition.id();
         let _memory = self.bucket.upload_memory.reserve(old.object_bytes() as usize).await;
         let download = async {

@@ -101,6 +101,7 @@ pub(super) async fn audit(
             Vec::new()
         } else {
             let copies = Copies::new(archiver, partition, epochs);
+            let archive = archive.clone();
             Rebuild { archiver, bucket, partition, leader_epoch, archive, offsets, copies }.run(&inventory).await?
         };
     }

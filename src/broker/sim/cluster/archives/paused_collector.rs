@@ -1,7 +1,7 @@
 //! The garbage collector has decided to delete some objects, and goes on only after a rebuild has taken their records.
 
 use bytes::Bytes;
-use std::future::pending;
+use std::future::{pending, ready};
 
 use super::super::divergence::{replica, until};
 use super::clients::batch_of;
@@ -15,12 +15,16 @@ use crate::protocol::batch_builder::BatchBuilder;
 use crate::store::BoxFuture;
 
 const LARGE_BATCH_OFFSETS: i64 = 3;
+/// Before its first commit, the rebuild of an ended chain uploads a part of the last segment, and the two linked ones.
+const FIRST_UPLOADS: usize = 3;
 
 #[derive(Default)]
 pub(super) struct Brakes {
     /// After so many more segments, uploads hang.
     uploads_left: Option<usize>,
     has_hanging_upload: bool,
+    /// If set, that upload fails instead, and then so many more succeed.
+    uploads_between_failures: Option<usize>,
 }
 
 /// A way to the bucket on which no request to delete a segment arrives.
@@ -33,6 +37,11 @@ impl Objects for Braked {
     fn put(&self, key: &str, parts: Vec<Bytes>) -> BoxFuture<Result<(), BucketError>> {
         let mut brakes = self.brakes.lock();
         match brakes.uploads_left.filter(|_| key.starts_with(SEGMENTS)) {
+            Some(0) if brakes.uploads_between_failures.is_some() => {
+                brakes.uploads_left = brakes.uploads_between_failures;
+                // Nobody repeats a request after this error.
+                return Box::pin(ready(Err(BucketError::Missing { key: key.to_owned() })));
+            }
             Some(0) => {
                 brakes.has_hanging_upload = true;
                 return Box::pin(pending());
@@ -151,10 +160,19 @@ impl EndedChain {
         let without_chain = move || Arc::new(Archive { number, start_offset: 0, chain: None });
         paused.history.decide(move |_| Some(Record::ArchiveChanged { id, archive: without_chain() })).await;
 
-        until(|| paused.brakes.lock().has_hanging_upload || paused.history.archive(0).number > number).await;
+        // The first commit already copies the two newest segments.
+        let last_number = number + if self.segments > 2 { 2 } else { 1 };
+        until(|| paused.brakes.lock().has_hanging_upload || paused.history.archive(0).number >= last_number).await;
+        let reached = paused.history.archive(0).number;
+        if self.uploads.is_some_and(|uploads| uploads >= FIRST_UPLOADS) {
+            assert!(reached > number, "the garbage collector's next round would delete what is not copied yet");
+        }
+
+        // After a kill between the commits, nothing copies the other segments.
+        let keeps_names = number < reached && reached < last_number;
         paused.restart().await;
-        until(|| paused.history.archive(0).number > number).await;
-        paused.delete(&ended).await;
+        until(|| keeps_names || paused.history.archive(0).number >= last_number).await;
+        paused.delete(if keeps_names { &[] } else { &ended }).await;
     }
 }
 
@@ -162,6 +180,14 @@ impl EndedChain {
 fn a_rebuild_copies_the_objects_of_an_ended_chain_instead_of_naming_them() {
     for was_compacted in [false, true] {
         let case = EndedChain { was_compacted, segments: 5, local_offsets: 0, uploads: None };
+        assert_eq!(finding_in(1, case.rebuild()), None, "{case:?}");
+    }
+}
+
+#[test]
+fn a_rebuild_commits_an_ended_chain_before_it_copies_it() {
+    for was_compacted in [false, true] {
+        let case = EndedChain { was_compacted, segments: 5, local_offsets: 0, uploads: Some(FIRST_UPLOADS) };
         assert_eq!(finding_in(1, case.rebuild()), None, "{case:?}");
     }
 }
@@ -178,7 +204,8 @@ fn the_copies_of_an_interrupted_rebuild_do_not_pass_for_a_later_upload() {
     }
 }
 
-async fn lose_the_replacements() {
+/// In the second rebuild, an upload fails after each so many.
+async fn lose_the_replacements(uploads: Option<usize>) {
     let mut paused = Paused::with_segments(5).await;
     paused.evict_below(paused.history.archive(0).end_offset()).await;
     let originals = paused.history.objects_of(0);
@@ -200,11 +227,17 @@ async fn lose_the_replacements() {
         }
     }
     paused.restart().await;
+    *paused.brakes.lock() = Brakes { uploads_left: uploads, uploads_between_failures: uploads, ..Brakes::default() };
     paused.rebuild_for(paused.history.archive(0).end_offset() - 1).await;
     paused.delete(replaced).await;
 }
 
 #[test]
 fn a_rebuild_copies_an_object_that_an_earlier_rebuild_has_replaced() {
-    assert_eq!(finding_in(1, lose_the_replacements()), None);
+    assert_eq!(finding_in(1, lose_the_replacements(None)), None);
+}
+
+#[test]
+fn a_rebuild_goes_on_with_the_copies_of_a_failed_attempt() {
+    assert_eq!(finding_in(1, lose_the_replacements(Some(4))), None);
 }
