@@ -70,6 +70,17 @@ impl Orphans {
     }
 }
 
+/// For the footer of a copy with this number. The later segments may stay, and their footers name only the original.
+/// The note is a hole without offsets, as in [`Orphans::earlier`].
+pub(super) fn note_original(earlier: &mut Earlier, original: &Segment, number: u64) {
+    earlier.segments.insert(0, Segment { number, random: original.random, ..Segment::default() });
+}
+
+fn noted_original(earlier: &Earlier) -> Option<u64> {
+    let note = earlier.segments.first().filter(|first| first.offsets().is_empty());
+    note.map(|note| note.random).filter(|random| *random != NOT_RESERVED)
+}
+
 /// [`Segment::random`] of a hole that any orphan may fill, and of one that is reserved for an unknown object.
 pub(super) const NOT_RESERVED: u64 = 0;
 const NO_OBJECT: u64 = u64::MAX;
@@ -92,6 +103,8 @@ struct Orphan {
     /// Each by its [`Segment::random`].
     ancestors: Vec<u64>,
     previous: Option<Segment>,
+    /// [`Segment::random`] of the object that a rebuild has copied it from.
+    original: Option<u64>,
     /// Of itself and the segments that its footer names.
     lowest_number: u64,
     last_block: Option<Block>,
@@ -167,7 +180,7 @@ impl Search<'_> {
                 found.usable.push(segment);
             }
         }
-        found.usable.sort_by_key(|segment| Reverse(segment.number));
+        found.usable.sort_by_key(|segment| Reverse((segment.number, segment.leader_epoch)));
 
         if self.chain.is_some_and(|chain| chain.whole.is_some()) {
             found.usable.extend(&self.inventory.intact);
@@ -223,7 +236,11 @@ impl Search<'_> {
         let is_old_chain = self.chain.is_some_and(|chain| first_number <= chain.newest.segment.number);
         if !is_old_chain {
             found.refused.extend(found.usable.extract_if(.., |segment| segment.number < first_number));
-            found.awaited.extend(members.filter_map(|orphan| orphan.previous).filter(|one| !one.is_hole()));
+            // If the latest is of an interrupted rebuild, it may not lead to the other objects of its chain.
+            let usable: BTreeSet<u64> = found.usable.iter().map(|segment| segment.random).collect();
+            let others = orphans.iter().filter(|orphan| usable.contains(&orphan.segment.random));
+            let previous = others.chain(members).filter_map(|orphan| orphan.previous);
+            found.awaited.extend(previous.filter(|one| !one.is_hole() && one.number >= first_number));
             found.ended_first_number = (self.chain.is_none() && first_number < self.number).then_some(first_number);
         } else if self.purged_end > latest.end_offset {
             // All of the later upload is lost. But a replica may have its records, or a part of it may return.
@@ -253,6 +270,7 @@ impl Search<'_> {
             if linked.contains(&orphan.segment.random) || orphan.follows(&linked) {
                 linked.insert(orphan.segment.random);
                 linked.extend(&orphan.ancestors);
+                linked.extend(orphan.original);
                 named.extend(orphan.previous);
             }
         }
@@ -341,7 +359,8 @@ impl Search<'_> {
             Standing::Unknown
         };
         let last_block = footer.blocks.last().copied();
-        Orphan { segment, ancestors, previous, lowest_number, last_block, has_same_epochs, standing }
+        let original = noted_original(&footer.earlier);
+        Orphan { segment, ancestors, previous, original, lowest_number, last_block, has_same_epochs, standing }
     }
 
     /// Uploads wait meanwhile. The newest come first, because one of our own also proves its ancestors.
@@ -567,9 +586,97 @@ fn original_batches(batches: &Bytes) -> Vec<BatchHeader> {
 
 #[cfg(test)]
 mod tests {
+    use arc_swap::ArcSwap;
+    use std::sync::Arc;
+    use uuid::Uuid;
+
     use super::*;
+    use crate::bucket::segment::Link;
+    use crate::config::{BrokerConfig, Settings};
     use crate::protocol::end_marker::EndMarker;
     use crate::protocol::record_batch::NO_TIMESTAMP;
+    use crate::sim::bucket::MemoryBucket;
+
+    const ID: TopicIdPartition = TopicIdPartition { topic_id: Uuid::from_u128(7), partition: 0 };
+
+    /// Segments with the same offset have the same contents.
+    fn segment(number: u64, offset: i64) -> Segment {
+        let random = number * 100 + offset as u64;
+        Segment { number, base_offset: offset, end_offset: offset + 1, random, footer_bytes: 1, ..Segment::default() }
+    }
+
+    fn list(segments: &[Segment]) -> Earlier {
+        Orphans::default().earlier(segments)
+    }
+
+    /// Lets `refuse` judge these objects of a log that was compacted. They are sorted by offset.
+    fn judge(
+        chain: Option<Chain>,
+        objects: Vec<(Segment, Earlier)>,
+        refuse: impl Fn(&Search<'_>, &[Orphan], &mut Orphans),
+    ) -> Orphans {
+        let config = Arc::new(ArcSwap::from_pointee(BrokerConfig::new(Settings::default()).unwrap()));
+        let bucket = Bucket::new(Arc::new(MemoryBucket::default()), "c".into(), config);
+        let search = Search {
+            bucket: &bucket,
+            id: ID,
+            chain,
+            number: 9,
+            rebuilt_number: 0,
+            inventory: &Inventory::default(),
+            offsets: 0..5,
+            is_vouched_for: false,
+            was_compacted: true,
+            purged_end: 0,
+        };
+
+        let describe = |(segment, earlier): (Segment, Earlier)| {
+            let footer = Footer {
+                cluster_id: "c".into(),
+                id: ID,
+                blocks: vec![],
+                aborted: vec![],
+                epochs: vec![(0, 0)],
+                producers: vec![],
+                earlier,
+            };
+            search.judge_footer(segment, &footer, &[], &epochs_of(&footer))
+        };
+        let orphans: Vec<Orphan> = objects.into_iter().map(describe).collect();
+        let mut found = Orphans { usable: orphans.iter().map(|one| one.segment).collect(), ..Orphans::default() };
+        refuse(&search, &orphans, &mut found);
+        found
+    }
+
+    #[test]
+    fn a_copy_links_what_follows_its_original_but_not_what_follows_equal_contents() {
+        let original = segment(3, 0);
+        let kept = segment(5, 1);
+        let outdated = Segment { bytes: 1, ..segment(1, 1) };
+        let copy = segment(8, 0);
+        let mut in_copy = list(&[]);
+        note_original(&mut in_copy, &original, copy.number);
+
+        let chain = Chain { oldest: copy, newest: Link { segment: segment(8, 4), previous: None }, ..Chain::default() };
+        let objects = vec![(copy, in_copy), (outdated, list(&[segment(1, 0)])), (kept, list(&[original]))];
+        let found = judge(Some(chain), objects, |search, all, found| search.refuse_other_uploads(all, &[], found));
+        assert_eq!(found.usable, [copy, kept]);
+        assert_eq!(found.refused, [outdated]);
+    }
+
+    #[test]
+    fn a_hole_is_reserved_for_its_lost_object_after_an_interrupted_rebuild() {
+        let [first, lost, last] = [0, 1, 2].map(|offset| segment(3, offset));
+        let interrupted = Orphans { ended_first_number: Some(3), ..Orphans::default() };
+        let objects = vec![
+            (segment(9, 0), interrupted.earlier(&[])),
+            (first, list(&[])),
+            (segment(1, 1), list(&[segment(1, 0)])),
+            (last, list(&[first, lost])),
+        ];
+        let found = judge(None, objects, |search, all, found| search.refuse_outdated(all, found));
+        assert_eq!(found.reservation(&lost.offsets()), Some(lost.random));
+    }
 
     #[test]
     fn a_stand_in_marker_says_nothing_about_the_history() {

@@ -349,7 +349,11 @@ impl Rebuild<'_> {
                 segment = self.relink(segment, orphans.earlier(&segments)).await?;
             } else if entry.needs_copy && names == Names::Replaced {
                 // Readers follow only the linked ones. A whole list in each copy would need quadratic space.
-                let earlier = orphans.earlier(&segments[segments.len().saturating_sub(NEAREST_ANCESTORS)..]);
+                let mut earlier = orphans.earlier(&segments[segments.len().saturating_sub(NEAREST_ANCESTORS)..]);
+                if !entry.was_duplicate {
+                    // A duplicate may be of an outdated upload, whose other objects must stay out.
+                    note_original(&mut earlier, &segment, self.archive.number);
+                }
                 segment = self.relink(segment, earlier).await?;
             }
             entry.segment = segment;
