@@ -1,4 +1,5 @@
-/* With LD_PRELOAD: while the file HANG_WHILE exists, writes and syncs of files below HANG_BELOW do not return. */
+/* With LD_PRELOAD: while the file HANG_WHILE exists, writes and syncs of files below HANG_BELOW do not return.
+   With HANG_READS, reads do not return instead. */
 #define _GNU_SOURCE
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,16 +13,22 @@ static int is_below(int descriptor) {
     return readlink(link, path, sizeof path - 1) > 0 && strstr(path, getenv("HANG_BELOW"));
 }
 
-static void hang(int descriptor) {
+static void hang(int descriptor, int is_read) {
+    if (is_read != (getenv("HANG_READS") != NULL)) return;
     while (access(getenv("HANG_WHILE"), F_OK) == 0 && is_below(descriptor)) usleep(50000);
 }
 
 ssize_t pwrite64(int descriptor, const void *bytes, size_t length, off64_t position) {
-    hang(descriptor);
+    hang(descriptor, 0);
     return syscall(SYS_pwrite64, descriptor, bytes, length, position);
 }
 
 int fdatasync(int descriptor) {
-    hang(descriptor);
+    hang(descriptor, 0);
     return syscall(SYS_fdatasync, descriptor);
+}
+
+ssize_t pread64(int descriptor, void *bytes, size_t length, off64_t position) {
+    hang(descriptor, 1);
+    return syscall(SYS_pread64, descriptor, bytes, length, position);
 }

@@ -139,3 +139,23 @@ def test_a_hung_disk_does_not_stop_the_other_log_directory() -> None:
         for topic in ("new", "newer"):
             create(well, topic, "2")
             write(well, topic, "meanwhile", 1)
+
+
+def test_a_broker_stops_while_a_read_of_its_scrub_hangs() -> None:
+    cluster = Cluster(voters=1, settings=SETTINGS | {"ottla.disk.scrub.interval.ms": 200})
+    node = cluster.nodes[1]
+    switch = prepare(cluster, node, "data/records")
+    node.within += ("HANG_READS=1",)
+    with cluster:
+        create(node, "records", "1")
+        write(node, "records", "before")
+
+        switch.touch()
+        until("the read hangs", lambda: "does not answer" in node.log)
+        node.process.terminate()
+        # A stop that takes long is cut short because of the disk.
+        assert node.process.wait(30) in (0, 143)
+
+        switch.unlink()
+        cluster.restart(node)
+        assert read(node, "records", "before") == RECORDS

@@ -41,6 +41,7 @@ mod signals;
 mod stalls;
 mod started;
 mod systemd;
+mod tasks;
 mod upkeep;
 
 use arc_swap::ArcSwap;
@@ -52,7 +53,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
-use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 
 use crate::adopt::meeting::{Met, Presence};
@@ -98,7 +98,8 @@ use channel_security::{ChannelSecurity, ChannelSecurityError};
 use follow::Follower;
 use logging::LogLevelsError;
 use membership::Identity;
-use signals::Signals;
+use signals::{ExitDeadline, Signals};
+use tasks::Tasks;
 
 /// How long requests in progress may take when the node stops.
 const DRAIN_BOUND: Duration = Duration::from_millis(300);
@@ -176,6 +177,8 @@ pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
     let loggers = logging::install(config.log_format)?;
     crate::types::open_files::raise_limit();
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_WORKER_THREADS);
+    // Before the runtime, so that it is dropped after it.
+    let mut exit_deadline = None;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_name("ottla")
@@ -212,7 +215,9 @@ pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
         info!(signal = signal.name, "stopping");
         systemd::notify_stopping();
         let stopping = Instant::now();
-        let hung_disk = stalls::blocks_stop(Arc::clone(&node.broker));
+        // Whoever drops the broker last waits for the stores' threads, which may hang. No signal is heard meanwhile.
+        let broker = Arc::clone(&node.broker);
+        let hung_disk = stalls::blocks_stop(Arc::clone(&broker));
         // A second signal ends the process at once.
         tokio::select! {
             () = node.stop() => info!(took_ms = stopping.elapsed().as_millis(), "stopped"),
@@ -225,30 +230,11 @@ pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
                 signal.leave()
             }
         }
+        exit_deadline = Some(ExitDeadline::start());
         Ok(())
     });
     logging::flush();
     ended
-}
-
-/// Tasks that end when the node does.
-#[derive(Default)]
-struct Tasks {
-    handles: Vec<JoinHandle<()>>,
-}
-
-impl Tasks {
-    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
-        // Boxed, so that the runtime's code is compiled once for all tasks.
-        let task: futures_util::future::BoxFuture<'static, ()> = Box::pin(task);
-        self.handles.push(tokio::spawn(task));
-    }
-}
-
-impl Drop for Tasks {
-    fn drop(&mut self) {
-        self.handles.iter().for_each(JoinHandle::abort);
-    }
 }
 
 /// A running node. [`Node::stop`] stops it in order. Dropping it has the same effect on its data as a kill.

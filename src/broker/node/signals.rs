@@ -1,7 +1,12 @@
 //! The signals that stop a node, and the way to exit at once.
 
 use std::io;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// Threads that do not wait for a disk end much sooner.
+const THREADS_END_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) struct Signals {
     terminate: Signal,
@@ -35,5 +40,28 @@ impl Came {
     pub(super) fn leave(self) -> ! {
         super::logging::flush();
         signal_hook::low_level::exit(128 + self.number)
+    }
+}
+
+/// Ends the process unless it is dropped soon. It is for the time after a clean stop, when only threads are left to end.
+pub(super) struct ExitDeadline {
+    _cancel: Sender<()>,
+}
+
+impl ExitDeadline {
+    pub(super) fn start() -> Self {
+        let (cancel, cancelled) = mpsc::channel();
+        let watch = move || {
+            if cancelled.recv_timeout(THREADS_END_WITHIN) == Err(RecvTimeoutError::Timeout) {
+                tracing::warn!(
+                    "a thread has not ended after the stop, perhaps in a read of a disk; exiting without it"
+                );
+                super::logging::flush();
+                signal_hook::low_level::exit(0);
+            }
+        };
+        // Without this thread, the process only waits longer.
+        let _ = std::thread::Builder::new().name("exit-deadline".into()).spawn(watch);
+        Self { _cancel: cancel }
     }
 }

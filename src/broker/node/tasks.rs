@@ -1,0 +1,22 @@
+//! Tasks that end when the node does.
+
+use tokio::task::JoinHandle;
+
+#[derive(Default)]
+pub(super) struct Tasks {
+    pub(super) handles: Vec<JoinHandle<()>>,
+}
+
+impl Tasks {
+    pub(super) fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        // Boxed, so that the runtime's code is compiled once for all tasks.
+        let task: futures_util::future::BoxFuture<'static, ()> = Box::pin(task);
+        self.handles.push(tokio::spawn(task));
+    }
+}
+
+impl Drop for Tasks {
+    fn drop(&mut self) {
+        self.handles.iter().for_each(JoinHandle::abort);
+    }
+}
