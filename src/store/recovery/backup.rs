@@ -278,11 +278,13 @@ impl<'a> Records<'a> {
 
     /// As [`link_all`].
     fn link(&self) -> io::Result<bool> {
-        let is_linked = link_all(&self.place.from.join("records"), &self.linked(), names)?;
-        if is_linked {
-            self.index.replace(SavedIndex::find(&self.linked(), self.store_id)?);
-        }
-        Ok(is_linked)
+        link_all(&self.place.from.join("records"), &self.linked(), names)
+    }
+
+    /// Call it after [`Self::link`].
+    fn read_index(&self) -> io::Result<()> {
+        self.index.replace(SavedIndex::find(&self.linked(), self.store_id)?);
+        Ok(())
     }
 
     fn indexed(&self) -> Position {
@@ -499,6 +501,7 @@ fn link_at_one_moment(all: &[&Records]) -> io::Result<Vec<WrittenEnd>> {
         if for_all(all, |records| records.link())?.contains(&false) {
             continue;
         }
+        for_all(all, |records| records.read_index())?;
         if all.len() == 1 {
             return for_all(all, |records| records.end());
         }

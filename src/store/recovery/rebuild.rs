@@ -71,7 +71,7 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
     }
     let index = open_checked(options, store_id).map_err(|error| match error {
         StoreError::Io { file, what } if what.contains("Corruption") || tells_of_loss(&what) => {
-            let advice = "No copy of the index can be used. Restore the log directory from a backup, or move index/ out of it and run `ottla store repair`";
+            let advice = "If that error stays, no copy of the index can be used. Restore the log directory from a backup, or move index/ out of it and run `ottla store repair`";
             StoreError::Io { file, what: format!("{what}. {advice}") }
         }
         other => other,

@@ -387,6 +387,25 @@ fn a_backup_needs_the_groups_behind_the_position_of_its_index() {
 }
 
 #[test]
+fn a_backup_fails_if_the_newest_group_has_lost_its_first_block() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [path, to] = ["log", "backup"].map(|name| folder.path().join(name));
+    let local_id = with_one_run(&path);
+    let store = open(&path);
+    write(&store, Write::Append(append_of(local_id, 1, 1, 2 * BLOCK_BYTES))).expect("append");
+    block_on(store.close()).expect("close");
+    drop(store);
+
+    let file = path.join("records/1.rec");
+    let mut bytes = fs::read(&file).expect("read");
+    let header = bytes.windows(4).rposition(|magic| magic == b"oGRP").expect("a group");
+    bytes[header..header + BLOCK_BYTES].fill(0);
+    fs::write(file, bytes).expect("write");
+    let error = backup::back_up(&path, &to, &[], &[]).expect_err("refused");
+    assert!(error.to_string().contains("1.rec is damaged"), "{error}");
+}
+
+#[test]
 fn an_unreadable_note_of_a_damaged_index_counts() {
     let folder = tempfile::tempdir().expect("a folder");
     assert_eq!(crate::folder::damaged_index(folder.path()), None);

@@ -89,8 +89,8 @@ fn reaches(strict: &Walked, indexed_bytes: u64) -> Result<bool, StoreError> {
     }
     let mut walked = Walked::new(Arc::clone(&strict.file), strict.seed)?;
     walked.on_loss = OnLoss::ReadZeros;
-    let has_bad_sector =
-        |start: u64| strict.file.read_at(start, (indexed_bytes - start) as usize).is_err_and(|error| is_loss(&error));
+    let is_bad_sector = |position: u64| strict.file.read_at(position, BLOCK_BYTES).is_err_and(|error| is_loss(&error));
+    let has_bad_sector = |start: u64| (start..indexed_bytes).step_by(BLOCK_BYTES).any(is_bad_sector);
 
     let last_block = indexed_bytes.saturating_sub(BLOCK_BYTES as u64);
     let has_last_block =
@@ -99,14 +99,19 @@ fn reaches(strict: &Walked, indexed_bytes: u64) -> Result<bool, StoreError> {
         return Ok(true);
     }
 
-    let mut position = FIRST_GROUP;
-    while let Some(ReadGroup { header, end, .. }) = walked.group_at(position)? {
+    let (mut position, mut intact_end) = (FIRST_GROUP, FIRST_GROUP);
+    while position < indexed_bytes {
+        let Some(ReadGroup { header, end, .. }) = walked.group_at(position)? else {
+            position += BLOCK_BYTES as u64;
+            continue;
+        };
         if end >= indexed_bytes {
             let file_id = walked.seed.file_id;
             let cursor = Cursor { file_id, position, sequence: header.sequence, group_crc: header.previous_crc };
             return Ok(end == indexed_bytes && (walked.group(&cursor, 0)?.is_some() || has_bad_sector(position)));
         }
-        position = end;
+        (position, intact_end) = (end, end);
     }
-    Ok(has_last_block)
+    // The newest group is broken. The copy reports a bad sector, but nobody would report wrong bytes.
+    Ok(has_last_block && has_bad_sector(intact_end))
 }
