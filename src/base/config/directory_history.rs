@@ -103,7 +103,9 @@ pub fn is_backup(directory: &Path) -> Option<bool> {
 pub fn has_lost_power(directory: &Path) -> bool {
     match fs::read_to_string(directory.join(LAST_RUN)) {
         Ok(last) => last.trim() != STOPPED && boot_id().is_some_and(|now| last.trim() != now),
-        Err(error) => error.kind() != io::ErrorKind::NotFound,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+        // A directory that is wholly unreadable is offline. It keeps its note for the start at which it returns.
+        Err(_) => fs::read(directory.join(super::meta_properties::FILE)).is_ok(),
     }
 }
 
@@ -348,6 +350,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         assert!(!has_lost_power(folder.path()));
         fs::create_dir(folder.path().join(LAST_RUN)).unwrap();
+        assert!(!has_lost_power(folder.path()), "an offline directory would fence clients at each start");
+        fs::write(folder.path().join(crate::config::meta_properties::FILE), "").unwrap();
         assert!(has_lost_power(folder.path()));
     }
 }
