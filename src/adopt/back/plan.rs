@@ -1,7 +1,7 @@
 //! What Kafka would get from this node, and what it would lose. Making a plan changes nothing.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
@@ -14,6 +14,7 @@ use crate::cluster::MetadataImage;
 use crate::cluster::decide::features::METADATA_VERSION;
 use crate::cluster::decide::rewinds::UNKNOWN_REGISTRATION;
 use crate::config::BrokerConfig;
+use crate::config::directory_history::Mark;
 use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, LOST_END, REPAIRED, STOPPED, boot_id};
 use crate::folder::{if_there, image_at_swap, states};
 use crate::metadata::{Metadata, Partition};
@@ -381,7 +382,8 @@ fn uncompared_logs(node: &Node, image: &MetadataImage, here: &LocalStarts) -> Op
 
 /// Without other replicas, nothing brings these records back. But a group in another log directory may be ahead now.
 fn lost_end(node: &Node) -> Option<String> {
-    node.stores().iter().any(|home| home.join(LOST_END).exists()).then(|| {
+    let has_lost_writes = |home: &PathBuf| home.join(LOST_END).exists() || Mark::KeptLaterWrites.is_in(home);
+    node.stores().iter().any(has_lost_writes).then(|| {
         "this node has lost its newest writes, after a power failure or a disk error. Start Ottla without clients, reset the offsets of groups with a negative lag, and stop it".to_owned()
     })
 }
