@@ -3,10 +3,11 @@
 import contextlib
 from collections.abc import Iterator
 
+from confluent_kafka import Producer
 from damage import values
 from disks import store
 from losses import create, write
-from nodes import Cluster, Node, eventually, tool
+from nodes import Cluster, Node, eventually, pause, resume, tool
 from old_copies import reassign
 from removed_strays import until_described, until_down
 from replication import until_in_sync
@@ -16,16 +17,30 @@ from scrubs import OFTEN, rot
 # Node 3 must be down soon after its kill.
 SETTINGS = OFTEN | {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}
 MENDED = "has all records again"
-REOPENED = "that a repair had given up"
+COPIED = "that a repair had given up"
+
+
+def transact(controller: Node) -> None:
+    create(controller, "__transaction_state", "1", "--config", "cleanup.policy=compact")
+    producer = Producer({"bootstrap.servers": controller.bootstrap, "transactional.id": "orders", "log_level": 0})
+    producer.init_transactions(60)
+    for value, end in (("is-aborted", producer.abort_transaction), ("is-committed", producer.commit_transaction)):
+        producer.begin_transaction()
+        producer.produce("records", value)
+        assert producer.flush(60) == 0
+        end(60)
+    eventually("the last marker is there", lambda: "is-committed" in values(controller), 30)
 
 
 @contextlib.contextmanager
-def last_copy_on_a_dead_node() -> Iterator[tuple[Cluster, list[str]]]:
+def last_copy_on_a_dead_node(has_transactions: bool = False) -> Iterator[tuple[Cluster, list[str]]]:
     """Also gives what was written."""
     with Cluster(voters=1, outside=2, settings=SETTINGS) as cluster:
         controller, damaged, dead = cluster.nodes.values()
         create(controller, "records", "2:3")
         write(controller, "records", "old")
+        if has_transactions:
+            transact(controller)
         write(controller, "records", "new")
         written = values(controller)
 
@@ -37,6 +52,9 @@ def last_copy_on_a_dead_node() -> Iterator[tuple[Cluster, list[str]]]:
         until_down(controller, dead)
         until_described(controller, r"Leader: 2\t")
 
+        if has_transactions:
+            rot(damaged, b"is-aborted")
+            rot(damaged, b"is-committed")
         rot(damaged, b"old-17")
         eventually("it waits for node 3", lambda: "cannot get missing records yet" in damaged.log, 30)
         yield cluster, written
@@ -66,7 +84,7 @@ def until_served(cluster: Cluster, written: list[str]) -> None:
 
 
 def until_copied(cluster: Cluster, node: Node) -> None:
-    eventually(f"node {node.node_id} copies the records", lambda: MENDED in node.log.partition(REOPENED)[2], 30)
+    eventually(f"node {node.node_id} copies the records", lambda: COPIED in node.log, 30)
     until_described(cluster.nodes[1], rf"Isr: [\d,]*{node.node_id}")
 
 
@@ -137,6 +155,35 @@ def test_a_repaired_replica_and_its_copy_get_their_records_from_a_former_replica
         assert damaged.stop() == 0
         until_described(controller, r"Leader: 1\t")
         assert values(controller) == written
+
+
+@Schedule(seconds=30)
+def test_a_copy_of_a_hole_gets_only_committed_records_from_a_former_replica_that_is_added_with_it() -> None:
+    with last_copy_on_a_dead_node(has_transactions=True) as (cluster, written):
+        controller, damaged, dead = cluster.nodes.values()
+        assert "is-committed" in written and "is-aborted" not in written
+        unregister(cluster)
+        reassign(controller, "--execute", [2])
+        until_described(controller, r"\tReplicas: 2\t")
+        repair(cluster)
+        check_hole_is_passed(controller)
+        assert "is-committed" not in values(controller)
+
+        # Node 3 must count as running to be assigned, but node 1 must copy the hole first.
+        cluster.restart(dead)
+        pause(dead)
+        reassign(controller, "--execute", [2, 1, 3])
+        until_described(controller, r"Isr: (2,1|1,2)\b")
+        resume(dead)
+        until_copied(cluster, damaged)
+        until_copied(cluster, controller)
+        until_in_sync(cluster, 3, "records")
+
+        for leader, replicas in ((2, [2, 1, 3]), (3, [3, 2, 1]), (1, [1, 2, 3])):
+            reassign(controller, "--execute", replicas)
+            tool("leader-election", "--election-type", "preferred", "--topic", "records", "--partition", 0, node=controller, check=False)
+            until_described(controller, rf"Leader: {leader}\t")
+            until_served(cluster, written)
 
 
 @Schedule(seconds=25)

@@ -10,6 +10,7 @@
 mod compact_like;
 mod lost_batches;
 mod remains;
+mod returned;
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashSet};
@@ -48,6 +49,8 @@ pub struct Patch {
     pub takes_only_deletions: bool,
     /// The same below this offset, except where bytes are damaged. Elsewhere compaction has removed the missing values.
     pub keeps_gaps_below: i64,
+    /// Set if its holes may have come from a leader. The log has a batch just below this offset, behind all of them.
+    pub has_copied_holes_below: Option<i64>,
     place: Arc<Place>,
     runs: Vec<RunInfo>,
     /// By base offset. They do not overlap.
@@ -137,6 +140,7 @@ impl PartitionLog {
             has_matching_source: false,
             takes_only_deletions: false,
             keeps_gaps_below: 0,
+            has_copied_holes_below: None,
             truncations: self.truncations(),
         };
         match read_runs(&patch.place, offsets.clone(), PATCH_BYTES).await {
@@ -386,12 +390,12 @@ impl Patch {
                 continue;
             }
             // One leader writes each offset only once. So the same epoch means the same batch.
-            if !log.has_epoch_of(&header, self.has_matching_source)? {
+            if !log.has_epoch_of(&header, self.has_matching_source)? || !self.is_epoch_certain(log, &header)? {
                 added.differs = true;
                 continue;
             }
             let is_data = header.attributes.is_transactional() && !header.attributes.is_control();
-            // Compaction has removed this transaction here, and nothing would hide its records.
+            // Compaction has removed this transaction here, or it began in a copied hole, and nothing would hide its records.
             let is_forgotten = is_data
                 && aborting.contains(&header.producer_id)
                 && !self.is_aborted(&header)

@@ -53,6 +53,9 @@ pub(super) const ASKS_IF_CLEAN: i32 = 3;
 /// As [`ASKS_IF_CLEAN`], but the replica may be damaged.
 pub(super) const ASKS_IF_COMPACTED: i32 = 4;
 
+/// In the same place: it wants no records, but an error unless all transactions up to its offset have ended there.
+pub(super) const ASKS_IF_STABLE: i32 = 5;
+
 /// So many partitions are mended at the same time.
 const AT_ONCE: usize = 4;
 /// The pause between two attempts. It doubles, up to the second value.
@@ -224,9 +227,7 @@ impl<'a> Attempt<'a> {
         partition.retry_unread_rows().map_err(LogError::from)?;
         self.is_compacted |= partition.has_compacted_part()?;
         self.store_copied_holes().await?;
-        if self.ask_newcomers().await? {
-            return Ok(());
-        }
+        self.ask_newcomers().await?;
         // Without a gap, the fetcher changes the log.
         if partition.gap().is_some() && self.others.contains(&self.state.leader) {
             self.follows_leader = self.compare_with_leader().await?;
@@ -458,7 +459,7 @@ impl<'a> Attempt<'a> {
         };
 
         if outcome == Outcome::Done {
-            if has_holes && !is_complete {
+            if has_holes && !self.is_compacted {
                 self.give_up(patch, &answers).await?;
             }
             let log = self.partition.log();

@@ -1,19 +1,21 @@
-//! A **newcomer** is a replica that was not asked when this log gave records up. Nobody waits for one. When it runs, it
-//! is asked once. Only if it has some of the records does the log get its gap back, as after a repair.
+//! A **newcomer** is a replica that was not asked when this log gave records up. Nobody waits for one. When it is in sync,
+//! it is asked once, and its records go straight into the holes. The log gets no gap for that, because a search would stop
+//! all readers, and take the repaired replica and its copies out of the ISR together.
+//!
+//! Compacted logs are left out: their holes look like the gaps of compaction, and a returned value may be a deleted one.
 
+use kafka_protocol::messages::fetch_request::FetchPartition;
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::time::Duration;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{Answer, Attempt};
-use crate::config::outdated_replica::OutdatedReplicaPolicy;
+use super::{ASKS_IF_STABLE, Answer, Attempt};
+use crate::cluster::PartitionState;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, Patch};
 use crate::replica::partition::{GivenUp, ReplicaError};
 use crate::replica::replicator::Replicator;
-use crate::replica::rows;
 use crate::types::BrokerId;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -33,14 +35,20 @@ pub(in crate::replica) async fn watch(replicator: &Replicator) {
         watched.retain(|id| {
             let partition = replicas.partition(id.topic_id, id.partition).filter(|one| one.has_given_up());
             let Some(partition) = partition else { return false };
-            let all = image.partition(id).into_iter().flat_map(|state| state.replicas.iter().copied());
-            for other in all.filter(|other| *other != replicas.broker_id() && image.is_active(*other)) {
-                partition.ask_if_new(other);
+            let Some(state) = image.partition(id) else { return true };
+            let own_id = replicas.broker_id();
+            for other in state.replicas.iter().copied().filter(|other| *other != own_id && image.is_active(*other)) {
+                partition.ask_if_new(other, are_in_sync(state, own_id, other));
             }
             true
         });
         sleep(LOOK_EVERY).await;
     }
+}
+
+/// Until then, one of them may have a tail that the partition has discarded, or lack the markers of its transactions.
+fn are_in_sync(state: &PartitionState, one: BrokerId, other: BrokerId) -> bool {
+    state.has_leader() && state.isr.contains(&one) && state.isr.contains(&other)
 }
 
 impl Attempt<'_> {
@@ -52,14 +60,12 @@ impl Attempt<'_> {
         }
         let Some(from_offset) = patch.first_missing(patch.offsets.start) else { return Ok(()) };
         let asked = answers.iter().filter(|(_, answer)| *answer != Answer::Silent).map(|(id, _)| *id).collect();
-        self.add_given_up(GivenUp { offsets: from_offset..patch.offsets.end, asked }).await
+        self.add_given_up(GivenUp { offsets: from_offset..patch.offsets.end, asked, is_copied: false }).await
     }
 
-    /// The leader has asked the other replicas before it let this one pass.
     pub(super) async fn store_copied_holes(&self) -> Result<(), LogError> {
-        let Some(offsets) = self.partition.take_copied_holes() else { return Ok(()) };
-        let holes = GivenUp { offsets: offsets.clone(), asked: self.others.iter().copied().collect() };
-        self.add_given_up(holes).await.inspect_err(|_| self.partition.add_copied_holes(offsets))
+        let Some(holes) = self.partition.take_copied_holes() else { return Ok(()) };
+        self.add_given_up(holes.clone()).await.inspect_err(|_| self.partition.add_copied_holes(holes))
     }
 
     async fn add_given_up(&self, holes: GivenUp) -> Result<(), LogError> {
@@ -72,73 +78,75 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Returns whether the log has its gap back.
-    pub(super) async fn ask_newcomers(&mut self) -> Result<bool, ReplicaError> {
-        // A search that is under way comes first: it may give up more.
-        let Some(mut given_up) = self.partition.given_up().filter(|_| self.partition.gap().is_none()) else {
-            return Ok(false);
-        };
+    pub(super) async fn ask_newcomers(&mut self) -> Result<(), ReplicaError> {
+        let Some(mut given_up) = self.partition.given_up() else { return Ok(()) };
+        if self.is_compacted || self.partition.config().was_compacted {
+            self.partition.set_given_up(None);
+            return Ok(());
+        }
+
+        let own_id = self.replicator.replicas.broker_id();
         for source in self.others.clone() {
-            if given_up.asked.contains(&source) || !self.replicator.cluster.image().is_active(source) {
-                continue;
+            // A search that is under way comes first: it may give up more. So do markers that readers wait for.
+            if self.partition.gap().is_some() {
+                break;
             }
-            match self.has_records(source, given_up.offsets.clone()).await? {
-                Some(true) => {
-                    self.reopen(source, given_up.offsets).await?;
-                    return Ok(true);
-                }
-                Some(false) => {
-                    given_up.asked.insert(source);
-                    self.store_given_up(given_up.clone()).await?;
-                }
-                None => {}
+            let is_due = !given_up.asked.contains(&source) && are_in_sync(&self.state, own_id, source);
+            if is_due && self.fill_holes(source, &given_up).await? {
+                given_up.asked.insert(source);
+                self.store_given_up(given_up.clone()).await?;
             }
         }
-        Ok(false)
+        Ok(())
     }
 
-    /// Whether a replica has records among these offsets that this log lacks and may take. `None` if it does not answer.
-    async fn has_records(&mut self, source: BrokerId, offsets: Range<i64>) -> Result<Option<bool>, ReplicaError> {
+    /// Returns false if this replica must be asked again.
+    async fn fill_holes(&mut self, source: BrokerId, given_up: &GivenUp) -> Result<bool, ReplicaError> {
         let (partition, log) = (self.partition, self.partition.log());
-        let mut unread = offsets.start.max(log.start_offset())..offsets.end.min(log.end_offset());
-
-        // An outdated replica would stop the readers again, until people repeat their decision.
-        let takes_outdated = OutdatedReplicaPolicy::of(&partition.config()) == OutdatedReplicaPolicy::Copy;
-        if self.is_compacted && unread.start < log.purged_end()? && !takes_outdated {
-            let Some(is_outdated) = self.check_outdated(source).await? else { return Ok(None) };
-            if is_outdated {
-                return Ok(Some(false));
-            }
+        let mut unread = given_up.offsets.start.max(log.start_offset())..given_up.offsets.end.min(log.end_offset());
+        if !unread.is_empty() && !self.is_stable(source, unread.end - 1).await {
+            return Ok(false);
         }
 
         while !unread.is_empty() {
-            let mut trial = log.begin_patch(unread.clone(), PATCH_RUNS).await?;
-            if let Some(error) = &trial.damage {
+            let mut patch = log.begin_patch(unread.clone(), PATCH_RUNS).await?;
+            if let Some(error) = &patch.damage {
                 // All replicas are asked for these records anyway.
                 partition.read_failed(error);
-            } else {
-                let answer = self.copy(source, &mut trial).await?;
-                if trial.added_bytes() > 0 {
-                    return Ok(Some(true));
-                }
-                if answer == Answer::Silent {
-                    return Ok(None);
-                }
+                unread.start = patch.offsets.end;
+                continue;
             }
-            unread.start = trial.offsets.end;
+
+            patch.offsets.end = patch.offsets.end.min(unread.end);
+            patch.has_copied_holes_below = given_up.is_copied.then_some(unread.end);
+            let before = patch.clone();
+            if self.copy(source, &mut patch).await? == Answer::Silent {
+                return Ok(false);
+            }
+            let offsets = patch.offsets.clone();
+            unread.start = offsets.end;
+            if patch.added_bytes() == 0 {
+                continue;
+            }
+
+            // Only if needed, because readers wait for it, and a follower falls behind.
+            if patch.may_lack_commits(&before) {
+                self.note_missing_markers(offsets.clone()).await?;
+            }
+            if !patch.apply(log).await? {
+                return Ok(false);
+            }
+            warn!(topic = %partition.topic(), partition = partition.id().partition, ?offsets, source, "copied records from another replica that a repair had given up. Consumers that have passed these offsets have missed them");
         }
-        Ok(Some(false))
+        Ok(true)
     }
 
-    /// The search that follows gives up anew what is still missing then.
-    async fn reopen(&self, source: BrokerId, offsets: Range<i64>) -> Result<(), LogError> {
-        let partition = self.partition;
-        self.store_rows(vec![rows::row(rows::GAP, Some(offsets.start)), rows::row(rows::GIVEN_UP, None)]).await?;
-        partition.set_given_up(None);
-        partition.find_gap();
-        self.replicator.replicas.pending_changes.scrubbed.add(partition.id());
-
-        warn!(topic = %partition.topic(), partition = partition.id().partition, ?offsets, source, "another replica has records that a repair had given up, and this one copies them. Consumers that have passed these offsets have missed them");
-        Ok(())
+    /// Whether a replica knows how all transactions up to this offset have ended. If an open one is aborted later, a log
+    /// that has not seen its beginning would not hide its records.
+    async fn is_stable(&mut self, source: BrokerId, offset: i64) -> bool {
+        let wanted = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(ASKS_IF_STABLE);
+        let Some(data) = self.connections.fetch(source, wanted).await else { return false };
+        // An older version takes it for a request for records.
+        data.error_code == 0 && data.last_stable_offset > offset && data.records.is_none_or(|all| all.is_empty())
     }
 }

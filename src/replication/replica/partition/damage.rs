@@ -16,7 +16,7 @@ use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, remove_range};
 use crate::replica::comparison::{COMPARED_OFFSETS, COMPARES};
 use crate::replica::gathered::Gathered;
-use crate::replica::mender::{ASKS_IF_CLEAN, ASKS_IF_COMPACTED, WHOLE_LOG_ONLY};
+use crate::replica::mender::{ASKS_IF_CLEAN, ASKS_IF_COMPACTED, ASKS_IF_STABLE, WHOLE_LOG_ONLY};
 use crate::store::StoreError;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
@@ -52,7 +52,7 @@ pub struct Damage {
     /// Holes that no replica could fill. They are no gap.
     pub(super) given_up: Option<GivenUp>,
     /// Such holes that came from the leader, until the mender has stored them.
-    pub(super) copied_holes: Option<Range<i64>>,
+    pub(super) copied_holes: Option<GivenUp>,
     /// Whether a repair has cut records out. Unlike damaged ones, they are missing without an error.
     pub has_holes: bool,
     /// Whether the archive has given records to this log. If it is compacted, their tombstones must follow from there.
@@ -548,6 +548,9 @@ impl Partition {
         if [ASKS_IF_CLEAN, ASKS_IF_COMPACTED].contains(&max_bytes) {
             let is_clean = self.is_compacted_beyond(from_offset)? && (max_bytes == ASKS_IF_COMPACTED || !is_damaged);
             return Ok(Offer { is_partial: !is_clean, ..Offer::default() });
+        }
+        if max_bytes == ASKS_IF_STABLE {
+            return Ok(Offer { is_partial: self.last_stable_offset() <= from_offset, ..Offer::default() });
         }
         if max_bytes == WHOLE_LOG_ONLY && is_damaged {
             return Ok(Offer { is_partial: true, ..Offer::default() });

@@ -18,30 +18,31 @@ pub struct GivenUp {
     pub offsets: Range<i64>,
     /// The replicas that have given all they had of these offsets.
     pub asked: BTreeSet<BrokerId>,
-}
-
-fn span(one: &Range<i64>, other: &Range<i64>) -> Range<i64> {
-    one.start.min(other.start)..one.end.max(other.end)
+    /// Whether some holes came from a leader. This log has never seen the leader epochs within those.
+    pub is_copied: bool,
 }
 
 impl GivenUp {
     /// A replica counts as asked only if it was asked for both.
     pub fn join(self, other: Option<&Self>) -> Self {
         let Some(other) = other else { return self };
-        Self { offsets: span(&self.offsets, &other.offsets), asked: &self.asked & &other.asked }
+        let offsets = self.offsets.start.min(other.offsets.start)..self.offsets.end.max(other.offsets.end);
+        Self { offsets, asked: &self.asked & &other.asked, is_copied: self.is_copied || other.is_copied }
     }
 
     pub fn row(&self) -> StateRow {
         let mut value = Vec::new();
         value.put_i64(self.offsets.start);
         value.put_i64(self.offsets.end);
+        value.put_u8(self.is_copied.into());
         self.asked.iter().for_each(|id| value.put_i32(*id));
         StateRow { value: Some(value.into()), ..rows::row(rows::GIVEN_UP, None) }
     }
 
     pub(super) fn parse(mut value: &[u8]) -> Option<Self> {
         let offsets = value.try_get_i64().ok()?..value.try_get_i64().ok()?;
-        Some(Self { offsets, asked: std::iter::from_fn(|| value.try_get_i32().ok()).collect() })
+        let is_copied = value.try_get_u8().ok()? != 0;
+        Some(Self { offsets, asked: std::iter::from_fn(|| value.try_get_i32().ok()).collect(), is_copied })
     }
 }
 
@@ -70,7 +71,11 @@ impl Partition {
 
         let noted = rows.bytes(rows::GIVEN_UP).and_then(GivenUp::parse);
         let unsearched = rows.number(rows::GAP).filter(|_| self.gap().is_none());
-        let repaired = unsearched.map(|from| GivenUp { offsets: from..self.log.end_offset(), asked: BTreeSet::new() });
+        let repaired = unsearched.map(|from| GivenUp {
+            offsets: from..self.log.end_offset(),
+            asked: BTreeSet::new(),
+            is_copied: false,
+        });
         if let Some(given_up) = repaired.map(|repaired| repaired.join(noted.as_ref())).or(noted) {
             self.set_given_up(Some(given_up));
         }
@@ -88,8 +93,8 @@ impl Partition {
     }
 
     /// Wakes the mender if this replica has not been asked for all such records.
-    pub(in crate::replica) fn ask_if_new(&self, replica: BrokerId) {
-        let is_new = self.given_up().is_some_and(|known| !known.asked.contains(&replica))
+    pub(in crate::replica) fn ask_if_new(&self, replica: BrokerId, may_fill_holes: bool) {
+        let is_new = self.given_up().is_some_and(|known| may_fill_holes && !known.asked.contains(&replica))
             || self.look_at_damage(|damage| !damage.lost.is_empty() && !damage.asked_for_lost.contains(&replica));
         if is_new {
             self.want_lost();
@@ -97,7 +102,7 @@ impl Partition {
     }
 
     /// A follower copies the holes that its leader has given up. `from_offset` is where the log ended before `records`.
-    pub(super) fn note_copied_holes(&self, from_offset: i64, records: &Bytes) {
+    pub(super) fn note_copied_holes(&self, from_offset: i64, records: &Bytes, leader: BrokerId) {
         let config = self.config.load();
         if config.cleanup_compact || config.was_compacted {
             return;
@@ -108,21 +113,22 @@ impl Partition {
             let end_offset = batch.header.last_offset() + 1;
             if batch.header.base_offset > next_offset {
                 // With the batch behind it, which may be a stand-in.
-                self.add_copied_holes(next_offset..end_offset);
+                self.add_copied_holes(GivenUp {
+                    offsets: next_offset..end_offset,
+                    asked: [leader].into(),
+                    is_copied: true,
+                });
             }
             next_offset = next_offset.max(end_offset);
         }
     }
 
-    pub(in crate::replica) fn add_copied_holes(&self, offsets: Range<i64>) {
-        self.change_damage(|damage| {
-            let known = damage.copied_holes.get_or_insert(offsets.clone());
-            *known = span(known, &offsets);
-        });
+    pub(in crate::replica) fn add_copied_holes(&self, holes: GivenUp) {
+        self.change_damage(|damage| damage.copied_holes = Some(holes.join(damage.copied_holes.as_ref())));
         self.want_lost();
     }
 
-    pub(in crate::replica) fn take_copied_holes(&self) -> Option<Range<i64>> {
+    pub(in crate::replica) fn take_copied_holes(&self) -> Option<GivenUp> {
         self.change_damage(|damage| damage.copied_holes.take())
     }
 }
@@ -133,9 +139,9 @@ mod tests {
 
     #[test]
     fn joined_holes_are_stored_with_the_replicas_that_were_asked_for_all() {
-        let earlier = GivenUp { offsets: 5..9, asked: [1, 2, 4].into() };
-        let joined = GivenUp { offsets: 20..30, asked: [2, 3, 4].into() }.join(Some(&earlier));
-        assert_eq!(joined, GivenUp { offsets: 5..30, asked: [2, 4].into() });
+        let earlier = GivenUp { offsets: 5..9, asked: [1, 2, 4].into(), is_copied: true };
+        let joined = GivenUp { offsets: 20..30, asked: [2, 3, 4].into(), is_copied: false }.join(Some(&earlier));
+        assert_eq!(joined, GivenUp { offsets: 5..30, asked: [2, 4].into(), is_copied: true });
         assert_eq!(joined.row().value.as_deref().and_then(GivenUp::parse), Some(joined));
         assert_eq!(GivenUp::parse(&[0; 15]), None);
     }

@@ -297,8 +297,8 @@ impl Partition {
         let row = rows::row(rows::HIGH_WATERMARK, Some(self.high_watermark()));
         let takes_over = self.will_be_alone.load(Ordering::Acquire) || self.replaces_all.load(Ordering::Acquire);
         let flush_messages = if takes_over && self.sync_sole_replica { 1 } else { self.config.load().flush_messages };
-        let replicas = unchanged.replicas;
-        self.tail_source.store(unchanged.leader, Ordering::Relaxed);
+        let (replicas, leader) = (unchanged.replicas, unchanged.leader);
+        self.tail_source.store(leader, Ordering::Relaxed);
         let from_offset = self.log.next_offset();
         let mut appended = self.log.append_replicated(records, row.clone(), flush_messages);
         if let Err(LogError::Store(StoreError::LowSpace { free_bytes, needed_bytes })) = appended {
@@ -309,7 +309,7 @@ impl Partition {
         }
         drop(unchanged);
         let end_offset = appended.inspect_err(|error| self.leave_if_refused(error, replicas))?;
-        self.note_copied_holes(from_offset, records);
+        self.note_copied_holes(from_offset, records, leader);
         self.metrics.copied_in(records.len() as u64);
         self.arrival.count(self.broker_id, records.len() as u64);
         if self.listed.as_follower.load(Ordering::Relaxed) {
