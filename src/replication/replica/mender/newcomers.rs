@@ -4,18 +4,20 @@
 //!
 //! Compacted logs are left out: their holes look like the gaps of compaction, and a returned value may be a deleted one.
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{ASKS_IF_STABLE, Answer, Attempt};
+use super::{ASKS_IF_COMPACTED, ASKS_IF_STABLE, Answer, Attempt};
 use crate::cluster::PartitionState;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, Patch};
 use crate::replica::partition::{GivenUp, ReplicaError};
 use crate::replica::replicator::Replicator;
+use crate::store::Health;
 use crate::types::BrokerId;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -63,9 +65,21 @@ impl Attempt<'_> {
         self.add_given_up(GivenUp { offsets: from_offset..patch.offsets.end, asked, is_copied: false }).await
     }
 
-    pub(super) async fn store_copied_holes(&self) -> Result<(), LogError> {
+    pub(super) async fn store_copied_holes(&mut self) -> Result<(), LogError> {
         let Some(holes) = self.partition.take_copied_holes() else { return Ok(()) };
+        for sender in &holes.asked {
+            if self.may_have_compacted(*sender, holes.offsets.start).await {
+                return Ok(());
+            }
+        }
         self.add_given_up(holes.clone()).await.inspect_err(|_| self.partition.add_copied_holes(holes))
+    }
+
+    /// The metadata do not say that of a topic whose compaction has ended under 0.2.0.
+    async fn may_have_compacted(&mut self, source: BrokerId, offset: i64) -> bool {
+        let wanted = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(ASKS_IF_COMPACTED);
+        let answer = self.connections.fetch(source, wanted).await;
+        answer.is_none_or(|data| data.error_code != ResponseError::CorruptMessage.code())
     }
 
     async fn add_given_up(&self, holes: GivenUp) -> Result<(), LogError> {
@@ -82,6 +96,11 @@ impl Attempt<'_> {
         let Some(mut given_up) = self.partition.given_up() else { return Ok(()) };
         if self.is_compacted || self.partition.config().was_compacted {
             self.partition.set_given_up(None);
+            return Ok(());
+        }
+
+        // Each attempt that fails for lack of room could make readers wait for markers.
+        if self.partition.log().place().store.health() != Health::Writable {
             return Ok(());
         }
 
