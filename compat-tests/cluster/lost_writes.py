@@ -85,6 +85,8 @@ def test_a_repair_keeps_the_records_behind_a_lost_write() -> None:
 
         node.kill()
         change_group(node, b"records-lost", lose)
+        change_group(node, b"records-2", flip_bit(9))
+        change_group(node, b"records-3", flip_bit(80))
         assert "kept 3 records" in store(node, "repair", "--yes")
         assert saved_files(node) == []
         cluster.restart(node)

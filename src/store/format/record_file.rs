@@ -266,6 +266,12 @@ impl GroupHeader {
         (fields.u64()? == position).then_some((header, crc))
     }
 
+    /// Whether these bytes may be a header in which at most one byte is wrong.
+    pub(crate) fn may_begin(bytes: &[u8], position: u64) -> bool {
+        let header = bytes.get(..GROUP_HEADER_BYTES).unwrap_or_default();
+        header.starts_with(&GROUP_MAGIC) || header.ends_with(&position.to_le_bytes())
+    }
+
     /// Where the directory of a group at `position` begins.
     pub(crate) fn directory_position(position: u64) -> u64 {
         position + GROUP_HEADER_BYTES as u64

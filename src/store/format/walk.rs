@@ -192,6 +192,18 @@ impl Walked {
         start: u64,
         mut found: impl FnMut(u64, GroupHeader) -> bool,
     ) -> Result<bool, StoreError> {
+        let seed = self.seed;
+        self.any_block(start, |position, block| {
+            GroupHeader::decode(block, seed, position).is_some_and(|(header, _)| found(position, header))
+        })
+    }
+
+    /// The same for the first bytes of each block, as many as a header has. It may leave out blocks of zeros.
+    pub(crate) fn any_block(
+        &mut self,
+        start: u64,
+        mut found: impl FnMut(u64, &[u8]) -> bool,
+    ) -> Result<bool, StoreError> {
         let mut position = start;
         while position < self.length {
             let next = self.file.next_data(position).map_err(|error| self.failed(&error))?;
@@ -200,7 +212,7 @@ impl Walked {
             position = position.max(next - next % BLOCK_BYTES as u64);
             let until = (position + WINDOW_BYTES as u64).min(self.length);
             while position < until {
-                if self.header(position)?.is_some_and(|(header, _)| found(position, header)) {
+                if found(position, self.read(position, GROUP_HEADER_BYTES)?) {
                     return Ok(true);
                 }
                 position += BLOCK_BYTES as u64;

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::{Recovery, cursor_after};
 use crate::StoreError;
@@ -12,7 +13,7 @@ use crate::format::new_file::aligned;
 use crate::format::record_file::{
     FILE_HEADER_BYTES, GROUP_HEADER_BYTES, GroupHeader, Seed, file_name, one_byte_earlier, padded,
 };
-use crate::format::walk::{Cursor, ReadGroup, Walked, follows};
+use crate::format::walk::{Cursor, ReadGroup, Walked};
 use crate::io::{BLOCK_BYTES, WriteMode};
 
 /// Other damage looks like a flipped bit by chance, once in 2^32 for each bit of the directory. So a long directory
@@ -50,68 +51,92 @@ impl Recovery<'_> {
             while let Some(group) = intact_or_corrected(&mut walked, &cursor)? {
                 cursor = cursor_after(&cursor, &group);
             }
+            correct_behind_end(&mut walked, cursor.position)?;
         }
         Ok(())
     }
 }
 
 fn intact_or_corrected(walked: &mut Walked, cursor: &Cursor) -> Result<Option<ReadGroup>, StoreError> {
-    // Whether the runs are complete is decided later.
-    if let Some(group) = walked.group(cursor, u64::MAX)? {
-        return Ok(Some(group));
+    if walked.group_at(cursor.position)?.is_none() {
+        correct_group_at(walked, cursor.position)?;
     }
-    let Some((header, flip)) = find_flip(walked, cursor)? else { return Ok(None) };
-    let Some(end) = header.used_end(cursor.position).map(padded).filter(|end| *end <= walked.length) else {
-        return Ok(None);
-    };
+    // Whether the runs are complete is decided later.
+    walked.group(cursor, u64::MAX)
+}
 
-    let mut bytes = walked.read(cursor.position, (end - cursor.position) as usize)?.to_vec();
+/// The runs behind a lost write are saved only if their group is intact.
+fn correct_behind_end(walked: &mut Walked, end: u64) -> Result<(), StoreError> {
+    let mut positions = Vec::new();
+    walked.any_block(end, |position, block| {
+        positions.extend(GroupHeader::may_begin(block, position).then_some(position));
+        false
+    })?;
+
+    for position in positions {
+        if walked.group_at(position)?.is_none() {
+            correct_group_at(walked, position)?;
+        }
+    }
+    Ok(())
+}
+
+/// Changes nothing if the group has other damage, or if there is none.
+fn correct_group_at(walked: &mut Walked, position: u64) -> Result<(), StoreError> {
+    let Some((header, flip)) = find_flip(walked, position)? else { return Ok(()) };
+    let Some(end) = header.used_end(position).map(padded).filter(|end| *end <= walked.length) else { return Ok(()) };
+    let mut bytes = walked.read(position, (end - position) as usize)?.to_vec();
     flip.undo(&mut bytes);
     let bytes = Bytes::from(bytes);
-    walked.suppose(cursor.position, bytes.clone());
+
     // The checksums of all runs must confirm the correction.
-    let Some(group) = walked.group(cursor, 0)? else { return Ok(None) };
+    let mut supposed = Walked::new(Arc::clone(&walked.file), walked.seed)?;
+    supposed.suppose(position, bytes.clone());
+    let file_id = walked.seed.file_id;
+    let cursor = Cursor { file_id, position, sequence: header.sequence, group_crc: header.previous_crc };
+    if supposed.group(&cursor, 0)?.is_none() {
+        return Ok(());
+    }
 
     let block_start = flip.at - flip.at % BLOCK_BYTES;
     let block = aligned(&bytes.slice(block_start..block_start + BLOCK_BYTES));
-    let written = walked.file.write_at(&block, cursor.position + block_start as u64, WriteMode::Direct);
-    let (file, position) = (file_name(cursor.file_id), cursor.position + flip.at as u64);
-    match written.and_then(|()| walked.file.sync()) {
-        Ok(()) => {
-            tracing::warn!(file, position, "corrected a damaged byte in a record file; check the disk and the memory");
-            Ok(Some(group))
-        }
-        Err(error) => Err(StoreError::Io { file, what: format!("cannot correct byte {position}: {error}") }),
+    let written = walked.file.write_at(&block, position + block_start as u64, WriteMode::Direct);
+    let (file, byte) = (file_name(file_id), position + flip.at as u64);
+    if let Err(error) = written.and_then(|()| walked.file.sync()) {
+        return Err(StoreError::Io { file, what: format!("cannot correct byte {byte}: {error}") });
     }
+
+    tracing::warn!(file, position = byte, "corrected a damaged byte in a record file; check the disk and the memory");
+    walked.suppose(position, bytes);
+    Ok(())
 }
 
 /// Also returns the group's correct header.
-fn find_flip(walked: &mut Walked, cursor: &Cursor) -> Result<Option<(GroupHeader, Flip)>, StoreError> {
+fn find_flip(walked: &mut Walked, position: u64) -> Result<Option<(GroupHeader, Flip)>, StoreError> {
     let seed = walked.seed;
-    let Some((header, _)) = walked.header(cursor.position)? else {
-        return Ok(flip_in_header(walked.read(cursor.position, GROUP_HEADER_BYTES)?, seed, cursor));
+    let Some((header, _)) = walked.header(position)? else {
+        return Ok(flip_in_header(walked.read(position, GROUP_HEADER_BYTES)?, seed, position));
     };
-    if !follows(&header, cursor) || header.directory_bytes as usize > LONGEST_DIRECTORY_BYTES {
+    if header.directory_bytes as usize > LONGEST_DIRECTORY_BYTES {
         return Ok(None);
     }
 
-    let position = GroupHeader::directory_position(cursor.position);
-    let directory = walked.read(position, header.directory_bytes as usize)?;
-    let difference = seed.checksum(position, directory) ^ header.directory_crc;
+    let directory_position = GroupHeader::directory_position(position);
+    let directory = walked.read(directory_position, header.directory_bytes as usize)?;
+    let difference = seed.checksum(directory_position, directory) ^ header.directory_crc;
     Ok(flip_in_directory(difference, directory.len()).map(|flip| (header, flip)))
 }
 
-/// Tries every value of every byte. That is safe, because the cursor and the directory tell most fields, too.
-fn flip_in_header(stored: &[u8], seed: Seed, cursor: &Cursor) -> Option<(GroupHeader, Flip)> {
-    // The usual end of the log.
-    let stored: &[u8; GROUP_HEADER_BYTES] = stored.first_chunk().filter(|bytes| **bytes != [0; GROUP_HEADER_BYTES])?;
+/// Tries every value of every byte. There are few, and the directory must confirm most fields.
+fn flip_in_header(stored: &[u8], seed: Seed, position: u64) -> Option<(GroupHeader, Flip)> {
+    let stored: &[u8; GROUP_HEADER_BYTES] =
+        stored.first_chunk().filter(|_| GroupHeader::may_begin(stored, position))?;
     let mut flips = (0..GROUP_HEADER_BYTES).flat_map(|at| (1..=u8::MAX).map(move |bits| Flip { at, bits }));
 
     flips.find_map(|flip| {
         let mut tried = *stored;
         flip.undo(&mut tried);
-        let (header, _) = GroupHeader::decode(&tried, seed, cursor.position)?;
-        follows(&header, cursor).then_some((header, flip))
+        GroupHeader::decode(&tried, seed, position).map(|(header, _)| (header, flip))
     })
 }
 
