@@ -137,6 +137,7 @@ impl Cluster {
         if !losses.is_empty() {
             self.report(epoch, losses).await?;
         }
+        let mut told = self.publisher.acknowledged();
         while self.beat(epoch, false).await? {
             sleep(EAGER).await;
         }
@@ -144,13 +145,14 @@ impl Cluster {
         let keep = async move {
             let mut was_removed = false;
             loop {
-                let told = publisher.acknowledged();
                 let pause = if lease.is_in_doubt() { AFTER_LAPSE } else { heartbeat_interval };
                 tokio::select! {
                     () = sleep(pause) => {}
                     () = publisher.wait_leaver(told) => {}
                     () = lease.doubted() => {}
                 }
+                // Not after the heartbeat: it does not tell what this broker follows while it is on its way.
+                told = publisher.acknowledged();
                 let Some(cluster) = cluster.upgrade().filter(|cluster| !cluster.leaves.load(Ordering::Relaxed)) else {
                     return;
                 };

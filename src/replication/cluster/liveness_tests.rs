@@ -247,7 +247,9 @@ async fn a_broker_that_leaves_hands_over_what_it_leads_before_it_stops() {
         let began = Instant::now();
         quorum.node(leaving).leave(began).await;
         let took = began.elapsed();
-        assert!(took < Duration::from_millis(100), "{took:?}");
+        // Just after a restart, another broker may be confirming its lease. But nobody waits for a regular heartbeat.
+        let limit = if leaving == leader.node_id() { HEARTBEAT / 2 } else { Duration::from_millis(100) };
+        assert!(took < limit, "{took:?}");
         let follower = quorum.node(leaving % 3 + 1);
         let leaders = leaders(&follower.image(), &name);
         assert!(!leaders.contains(&leaving) && !leaders.contains(&NO_LEADER), "others know who leads: {leaders:?}");
