@@ -3,6 +3,7 @@
 pub(super) mod checksum;
 pub mod dump;
 pub(super) mod far_copy;
+pub(super) mod flip;
 pub mod loose_file;
 pub(super) mod new_file;
 pub(super) mod record_file;

@@ -9,32 +9,15 @@ use std::sync::Arc;
 
 use super::{Recovery, cursor_after};
 use crate::StoreError;
+use crate::format::flip::{Flip, flip_in_directory, flip_in_header};
 use crate::format::new_file::aligned;
-use crate::format::record_file::{
-    FILE_HEADER_BYTES, GROUP_HEADER_BYTES, GroupHeader, Seed, file_name, one_byte_earlier, padded,
-};
+use crate::format::record_file::{FILE_HEADER_BYTES, GROUP_HEADER_BYTES, GroupHeader, file_name, padded};
 use crate::format::walk::{Cursor, ReadGroup, Walked};
 use crate::io::{BLOCK_BYTES, WriteMode};
 
 /// Other damage looks like a flipped bit by chance, once in 2^32 for each bit of the directory. So a long directory
 /// stays broken.
 const LONGEST_DIRECTORY_BYTES: usize = 64 * 1024;
-
-/// The bits that are wrong in one byte of a group.
-#[derive(Clone, Copy, Debug, PartialEq)]
-struct Flip {
-    /// From the beginning of the group.
-    at: usize,
-    bits: u8,
-}
-
-impl Flip {
-    fn undo(self, group: &mut [u8]) {
-        if let Some(byte) = group.get_mut(self.at) {
-            *byte ^= self.bits;
-        }
-    }
-}
 
 impl Recovery<'_> {
     /// Corrects the groups from the cursor on, in their files.
@@ -125,56 +108,4 @@ fn find_flip(walked: &mut Walked, position: u64) -> Result<Option<(GroupHeader, 
     let directory = walked.read(directory_position, header.directory_bytes as usize)?;
     let difference = seed.checksum(directory_position, directory) ^ header.directory_crc;
     Ok(flip_in_directory(difference, directory.len()).map(|flip| (header, flip)))
-}
-
-/// Tries every value of every byte. There are few, and the directory must confirm most fields.
-fn flip_in_header(stored: &[u8], seed: Seed, position: u64) -> Option<(GroupHeader, Flip)> {
-    let stored: &[u8; GROUP_HEADER_BYTES] =
-        stored.first_chunk().filter(|_| GroupHeader::may_begin(stored, position))?;
-    let mut flips = (0..GROUP_HEADER_BYTES).flat_map(|at| (1..=u8::MAX).map(move |bits| Flip { at, bits }));
-
-    flips.find_map(|flip| {
-        let mut tried = *stored;
-        flip.undo(&mut tried);
-        GroupHeader::decode(&tried, seed, position).map(|(header, _)| (header, flip))
-    })
-}
-
-/// Runs the difference of the checksums backwards, to the byte at which it is a single bit.
-fn flip_in_directory(mut difference: u32, directory_bytes: usize) -> Option<Flip> {
-    (0..directory_bytes).rev().find_map(|at| {
-        difference = one_byte_earlier(difference);
-        let bits = u8::try_from(difference).ok().filter(|bits| bits.is_power_of_two())?;
-        Some(Flip { at: GROUP_HEADER_BYTES + at, bits })
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SEED: Seed = Seed { file_id: 3, salt: 77 };
-
-    fn found_after(flips: &[Flip]) -> Option<Flip> {
-        let intact: Vec<u8> = (0..GROUP_HEADER_BYTES + 150).map(|at| (at * 7) as u8).collect();
-        let mut damaged = intact.clone();
-        for flip in flips {
-            flip.undo(&mut damaged);
-        }
-
-        let checksum = |group: &[u8]| SEED.checksum(4160, &group[GROUP_HEADER_BYTES..]);
-        flip_in_directory(checksum(&intact) ^ checksum(&damaged), 150)
-    }
-
-    #[test]
-    fn each_bit_of_a_directory_is_found_and_two_are_never_taken_for_one() {
-        let first = Flip { at: GROUP_HEADER_BYTES + 20, bits: 4 };
-        assert_eq!(found_after(&[]), None);
-
-        for bit in 0..150 * 8 {
-            let flip = Flip { at: GROUP_HEADER_BYTES + bit / 8, bits: 1 << (bit % 8) };
-            assert_eq!(found_after(&[flip]), Some(flip));
-            assert_eq!(found_after(&[first, flip]), None);
-        }
-    }
 }
