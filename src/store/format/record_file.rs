@@ -27,6 +27,8 @@ pub(crate) const ENTRY_HEADER_BYTES: usize = 56;
 const FILE_MAGIC: &[u8; 8] = b"OTTLAREC";
 const FILE_VERSION: u32 = 1;
 const GROUP_MAGIC: [u8; 4] = *b"oGRP";
+/// Where a group's header has its own position.
+const GROUP_POSITION_AT: usize = 48;
 /// Fills the last block of a group. Not zero, because zeros mean that nothing was written.
 pub(crate) const PADDING: u8 = 0xA5;
 const FILE_HEADER_USED_BYTES: usize = 48;
@@ -237,6 +239,7 @@ impl GroupHeader {
         fields.put(&self.runs_bytes.to_le_bytes());
         fields.put(&self.entry_count.to_le_bytes());
         fields.put(&self.previous_crc.to_le_bytes());
+        debug_assert_eq!(fields.at, GROUP_POSITION_AT);
         fields.put(&position.to_le_bytes());
         let crc = seed.checksum(position, &out[8..]);
         out[4..8].copy_from_slice(&crc.to_le_bytes());
@@ -266,10 +269,19 @@ impl GroupHeader {
         (fields.u64()? == position).then_some((header, crc))
     }
 
+    /// The position that these bytes name, if they begin like a header. Only [`Self::decode`] confirms it.
+    pub(crate) fn claimed_position(bytes: &[u8]) -> Option<u64> {
+        Fields(bytes.get(GROUP_POSITION_AT..)?).u64().filter(|_| bytes.starts_with(&GROUP_MAGIC))
+    }
+
     /// Whether these bytes may be a header in which at most one byte is wrong.
     pub(crate) fn may_begin(bytes: &[u8], position: u64) -> bool {
-        let header = bytes.get(..GROUP_HEADER_BYTES).unwrap_or_default();
-        header.starts_with(&GROUP_MAGIC) || header.ends_with(&position.to_le_bytes())
+        Self::claimed_position(bytes).is_some() || Self::has_position(bytes, position)
+    }
+
+    /// Whether these bytes have this position in the place where a header has its own.
+    pub(crate) fn has_position(bytes: &[u8], position: u64) -> bool {
+        bytes.get(GROUP_POSITION_AT..).is_some_and(|field| field.starts_with(&position.to_le_bytes()))
     }
 
     /// Where the directory of a group at `position` begins.
