@@ -130,7 +130,7 @@ impl DiskStore {
         table.restore(index.partitions().map_err(refused)?);
         let files = index.files().map_err(refused)?;
         let salt_of = |file_id| files.iter().find(|(id, _)| *id == file_id).map(|(_, file)| file.salt);
-        replay(&*disk, &path, &salt_of, options.on_failure).map_err(refused)?;
+        replay(&*disk, &path, &salt_of, options.cut_damage, options.on_failure).map_err(refused)?;
         let next_local_id = position.map_or(1, |position| position.next_local_id);
         let mut applier =
             Applier::new(index.clone(), table.clone(), files, next_local_id, disk.clone()).map_err(refused)?;

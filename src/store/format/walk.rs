@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::record_file::{
@@ -76,6 +77,22 @@ pub(crate) fn is_other_file(file: &dyn DiskFile, seed: Seed) -> bool {
     header.is_some_and(|header| !header.seed.is_like(seed))
 }
 
+/// Reads block by block, and takes a lost one for zeros.
+pub(crate) fn read_with_zeros(file: &dyn DiskFile, positions: Range<u64>) -> io::Result<Bytes> {
+    let Range { start: mut position, end } = positions;
+    let mut bytes = Vec::new();
+    while position < end {
+        let length = (padded(position + 1).min(end) - position) as usize;
+        match file.read_at(position, length) {
+            Ok(block) => bytes.extend_from_slice(&block),
+            Err(error) if is_loss(&error) => bytes.resize(bytes.len() + length, 0),
+            Err(error) => return Err(error),
+        }
+        position += length as u64;
+    }
+    Ok(bytes.into())
+}
+
 impl Walked {
     pub(crate) fn new(file: Arc<dyn DiskFile>, seed: Seed) -> Result<Self, StoreError> {
         let length = file.len().map_err(|error| failed(seed.file_id, &error))?;
@@ -121,22 +138,8 @@ impl Walked {
             OnLoss::AdviseRepair => Err(io::Error::other(format!(
                 "{error}. If that error stays, `ottla store repair` goes on without the unreadable blocks"
             ))),
-            OnLoss::ReadZeros => self.read_by_blocks(position, end),
+            OnLoss::ReadZeros => read_with_zeros(&*self.file, position..end),
         }
-    }
-
-    fn read_by_blocks(&self, mut position: u64, end: u64) -> io::Result<Bytes> {
-        let mut bytes = Vec::new();
-        while position < end {
-            let length = (padded(position + 1).min(end) - position) as usize;
-            match self.file.read_at(position, length) {
-                Ok(block) => bytes.extend_from_slice(&block),
-                Err(error) if is_loss(&error) => bytes.resize(bytes.len() + length, 0),
-                Err(error) => return Err(error),
-            }
-            position += length as u64;
-        }
-        Ok(bytes.into())
     }
 
     /// Lets the next reads find these bytes at `position`, whatever the file has there.

@@ -38,7 +38,8 @@ use log_end::written_end;
 use saved_index::SavedIndex;
 
 pub use crate::write::end_mark::lacks_marked_end;
-pub use crate::write::spool::replay::{spool_in, spooled_runs};
+pub use crate::write::spool::replay::spool_in;
+pub use crate::write::spool::salvage::spooled_runs;
 
 /// How often to begin again because the broker has changed its files.
 const ATTEMPTS: usize = 100;
@@ -558,7 +559,7 @@ fn empty_spool(from: &Path) -> io::Result<()> {
     match lock(from) {
         // The backup would not show that records are missing.
         Ok(_killed) if replay::is_lost(&disk, from)? => Err(io::Error::other(OpenError::lost_spool(from))),
-        Ok(_killed) => replay::replay(&disk, from, &|_| None, |_| {}).map_err(io::Error::other),
+        Ok(_killed) => replay::replay(&disk, from, &|_| None, false, |_| {}).map_err(io::Error::other),
         Err(OpenError::InUse { .. }) => replay::wait_until_drained(&disk, SPOOL_WAIT),
         Err(error) => Err(io::Error::other(error)),
     }

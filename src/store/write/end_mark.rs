@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::spool::replay::spooled_runs;
+use super::spool::salvage::spooled_runs;
 use super::writer::LogEnd;
 use crate::config::directory_history;
 use crate::config::meta_properties::{LAST_RUN, LOST_END};

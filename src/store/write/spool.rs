@@ -12,6 +12,8 @@
 //! Nothing is ever erased in a slot. The checksums of a group hold only for its own file and position, so old bytes do no harm.
 
 pub(crate) mod replay;
+pub(crate) mod salvage;
+mod slot;
 #[cfg(test)]
 mod tests;
 
@@ -411,7 +413,7 @@ fn slot_header(file_id: u64, position: u64) -> Bytes {
     aligned(&[SLOT_MAGIC, file_id.to_le_bytes(), position.to_le_bytes()].concat())
 }
 
-/// The record file and the position that a slot's header names. It needs no checksum: the groups have one.
+/// The record file and the position that a slot's header names. It has no checksum, but the groups tell the same.
 fn place_in(header: &[u8]) -> Option<(u64, u64)> {
     let (file_id, rest) = header.strip_prefix(&SLOT_MAGIC)?.split_first_chunk()?;
     Some((u64::from_le_bytes(*file_id), u64::from_le_bytes(*rest.first_chunk()?)))

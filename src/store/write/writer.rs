@@ -39,7 +39,7 @@ use space::URGENT_WAIT;
 /// After this many bytes of index changes the index is flushed. A memtable can hold far more.
 const CHECKPOINT_BATCH_BYTES: usize = 16 * 1024 * 1024;
 /// At most this many full files wait for a sync.
-const MOST_UNSYNCED: usize = 8;
+pub(super) const MOST_UNSYNCED: usize = 8;
 
 /// The shortest wait, for work that is due but must wait for a running flush.
 const SHORTEST_WAIT: Duration = Duration::from_millis(10);

@@ -69,14 +69,19 @@ fn spooling(path: &Path) -> (DiskStore, LocalId) {
 /// Leaves a folder as a kill does, with ten appends only in the spool. Returns the end offset.
 fn killed(path: &Path) -> (LocalId, i64) {
     let (store, local_id) = spooling(path);
+    (local_id, kill_after(store, local_id, 10))
+}
+
+/// Returns the end offset.
+fn kill_after(store: DiskStore, local_id: LocalId, appends: usize) -> i64 {
     let backlog = store.backlog();
     backlog.drain().expect("drained");
     let no_drain = backlog.draining.lock();
-    (0..10).for_each(|_| append(&store, local_id));
-    assert_eq!(backlog.state.lock().groups.len(), 10);
+    (0..appends).for_each(|_| append(&store, local_id));
+    assert_eq!(backlog.state.lock().groups.len(), appends);
     backlog.state.lock().failure = Some((0, "the process is killed".to_owned()));
     drop(no_drain);
-    (local_id, end_of(&store, local_id))
+    end_of(&store, local_id)
 }
 
 #[test]
@@ -111,13 +116,103 @@ fn a_torn_group_ends_the_replay() {
     assert_whole(&store, local_id, end_offset - 1);
 }
 
+/// Changes the spool. `change` also gets the positions of the newest ten runs in it.
+fn change_spool(log_dir: &Path, change: impl Fn(&mut [u8], &[usize])) {
+    let records = log_dir.join("records");
+    let runs = salvage::spooled_runs(&records).expect("read").runs;
+    let positions: Vec<usize> = runs[runs.len() - 10..].iter().map(|run| run.position as usize).collect();
+    let mut spool = fs::read(records.join(SPOOL)).expect("a spool");
+    change(&mut spool, &positions);
+    fs::write(records.join(SPOOL), spool).expect("write");
+}
+
+fn group_of(run_position: usize) -> usize {
+    run_position - run_position % BLOCK_BYTES
+}
+
+fn saved(store: &DiskStore) -> Vec<u8> {
+    store.saved_runs().iter().flat_map(|saved| fs::read(&saved.path).expect("read")).collect()
+}
+
+#[test]
+fn a_damaged_slot_header_costs_nothing() {
+    // The magic, the file, the position, and all of it.
+    for (bytes, bits) in [(0..1, 4), (8..9, 4), (17..18, 16), (0..BLOCK_BYTES, 0xff)] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (local_id, end_offset) = killed(folder.path());
+        change_spool(folder.path(), |spool, _| spool[bytes.clone()].iter_mut().for_each(|byte| *byte ^= bits));
+        assert_whole(&open(folder.path()), local_id, end_offset);
+    }
+}
+
+#[test]
+fn flipped_bits_in_the_headers_of_spooled_groups_cost_nothing() {
+    // The magic, the sequence number, the position and the directory.
+    for field in [1, 9, 49, 80] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (local_id, end_offset) = killed(folder.path());
+        change_spool(folder.path(), |spool, runs| {
+            for number in [0, 4, 5, 9] {
+                spool[group_of(runs[number]) + field] ^= 4;
+            }
+        });
+        assert_whole(&open(folder.path()), local_id, end_offset);
+    }
+}
+
+#[test]
+fn a_flipped_bit_costs_nothing_in_the_only_group_before_older_ones() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (store, local_id) = spooling(folder.path());
+    let backlog = store.backlog();
+    let no_drain = backlog.draining.lock();
+    (0..10).for_each(|_| append(&store, local_id));
+    drop(no_drain);
+    let end_offset = kill_after(store, local_id, 1);
+
+    let path = folder.path().join("records").join(SPOOL);
+    let mut spool = fs::read(&path).expect("a spool");
+    spool[BLOCK_BYTES + 9] ^= 4;
+    fs::write(path, spool).expect("write");
+    assert_whole(&open(folder.path()), local_id, end_offset);
+}
+
+#[test]
+fn spooled_records_behind_a_lost_group_are_saved() {
+    for lost in [0, 6] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (local_id, end_offset) = killed(folder.path());
+        change_spool(folder.path(), |spool, runs| spool[group_of(runs[lost])..][..BLOCK_BYTES].fill(0));
+
+        let store = open(folder.path());
+        let lost_offset = end_offset - 10 + lost as i64;
+        assert_eq!(end_of(&store, local_id), lost_offset);
+        let later = (lost_offset + 1..end_offset).flat_map(|offset| content(local_id, offset, BATCH_BYTES));
+        assert!(saved(&store) == later.collect::<Vec<u8>>());
+    }
+}
+
+#[test]
+fn damage_in_the_spool_replaces_no_group_of_the_record_file() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (local_id, end_offset) = killed(folder.path());
+    let disk = crate::io::Folder::new(&folder.path().join("records"), true).expect("a folder");
+    replay::replay(&disk, folder.path(), &|_| None, false, |_| {}).expect("replayed");
+
+    change_spool(folder.path(), |spool, runs| {
+        spool[runs[2] + 100] ^= 1;
+        spool[group_of(runs[5])..runs[6]].fill(7);
+    });
+    assert_whole(&open(folder.path()), local_id, end_offset);
+}
+
 #[test]
 fn salvage_hears_of_damage_in_the_spool_unless_the_record_file_has_the_group() {
     const BLOCK: u64 = BLOCK_BYTES as u64;
     let folder = tempfile::tempdir().expect("a folder");
     killed(folder.path());
     let records = folder.path().join("records");
-    let healthy = replay::spooled_runs(&records).expect("read");
+    let healthy = salvage::spooled_runs(&records).expect("read");
     assert!(!healthy.has_holes);
 
     let spool = fs::File::options().read(true).write(true).open(records.join(SPOOL)).expect("a spool");
@@ -125,7 +220,7 @@ fn salvage_hears_of_damage_in_the_spool_unless_the_record_file_has_the_group() {
         let mut byte = [0];
         spool.read_exact_at(&mut byte, position).expect("read");
         spool.write_all_at(&[!byte[0]], position).expect("write");
-        let found = replay::spooled_runs(&records).expect("read");
+        let found = salvage::spooled_runs(&records).expect("read");
         spool.write_all_at(&byte, position).expect("write");
         (found.has_holes, healthy.runs.len() - found.runs.len())
     };
@@ -133,14 +228,14 @@ fn salvage_hears_of_damage_in_the_spool_unless_the_record_file_has_the_group() {
     let last_group = last.position / BLOCK * BLOCK;
     let mut in_groups = vec![BLOCK, middle.position / BLOCK * BLOCK, middle.position, last.position];
     // The magic, the checksum, the directory's length and the position.
-    in_groups.extend([0, 4, 24, 56].map(|field| last_group + field));
+    in_groups.extend([0, 4, 24, 48].map(|field| last_group + field));
     for &position in &in_groups {
         assert_eq!(with_damage_at(position), (true, 1), "byte {position}");
     }
-    assert_eq!(with_damage_at(0), (true, healthy.runs.len()), "the slot's header");
+    assert_eq!(with_damage_at(0), (false, 0), "the slot's header");
 
     let disk = crate::io::Folder::new(&records, true).expect("a folder");
-    replay::replay(&disk, folder.path(), &|_| None, |_| {}).expect("replayed");
+    replay::replay(&disk, folder.path(), &|_| None, false, |_| {}).expect("replayed");
     for position in in_groups {
         assert_eq!(with_damage_at(position), (false, 1), "byte {position}");
     }
@@ -151,14 +246,15 @@ fn salvage_takes_old_bytes_behind_the_last_group_for_no_damage() {
     let folder = tempfile::tempdir().expect("a folder");
     killed(folder.path());
     let records = folder.path().join("records");
-    let healthy = replay::spooled_runs(&records).expect("read");
-    let last_group = healthy.runs.last().expect("a run").position as usize / BLOCK_BYTES * BLOCK_BYTES;
+    let healthy = salvage::spooled_runs(&records).expect("read");
+    let [.., older, last] = healthy.runs[..] else { panic!("too few runs") };
+    let older_group = group_of(older.position as usize)..group_of(last.position as usize);
     let spool = fs::read(records.join(SPOOL)).expect("a spool");
 
     // A group from an earlier use of the slot, and a block that a power failure has not written.
-    for old_bytes in [&spool[last_group..], &[0; BLOCK_BYTES]] {
+    for old_bytes in [&spool[older_group], &[0; BLOCK_BYTES]] {
         fs::write(records.join(SPOOL), [&spool[..], old_bytes].concat()).expect("write");
-        let found = replay::spooled_runs(&records).expect("read");
+        let found = salvage::spooled_runs(&records).expect("read");
         assert_eq!((found.has_holes, found.runs.len()), (false, healthy.runs.len()));
     }
 }
@@ -170,7 +266,7 @@ fn salvage_hears_of_a_last_group_without_header_and_directory_by_the_end_mark() 
     let records = folder.path().join("records");
     assert!(!backup::lacks_marked_end(&records).expect("read"));
 
-    let healthy = replay::spooled_runs(&records).expect("read");
+    let healthy = salvage::spooled_runs(&records).expect("read");
     let last_run = healthy.runs.last().expect("a run").position;
     let spool = fs::File::options().write(true).open(records.join(SPOOL)).expect("a spool");
     spool.write_all_at(&[0; BLOCK_BYTES], last_run - last_run % BLOCK_BYTES as u64).expect("write");
