@@ -10,10 +10,13 @@ from collections.abc import Iterator
 
 from damage import record_files, values
 from disks import store
+from kafka.record.default_records import DefaultRecordBatchBuilder
 from losses import create, log_dirs
 from lost_writes import BLOCK_BYTES, GROUP_MAGIC, write_one_by_one
 from nodes import CLUSTER_ID, OTTLA, Cluster, Node, eventually
-from salvage import ottla_store
+from offline_commands import kill_with_spool
+from replication import until_in_sync
+from salvage import messages, ottla_store
 
 WRITTEN = [f"records-{number}" for number in range(3)]
 
@@ -116,6 +119,42 @@ def test_bad_sector_behind_the_checkpoint_fails_a_backup() -> None:
         with bad_sector(node, *group_of(node, "records-newest")):
             assert "ottla store repair" in run_store(node, "backup", backup, code=1)
             assert not backup.exists()
+
+
+def test_bad_sector_in_the_spool_needs_a_repair() -> None:
+    with Cluster(voters=1, outside=1) as cluster:
+        first, node = cluster.nodes.values()
+        written = kill_with_spool(cluster)
+
+        with bad_sector(node, log_dirs(node)[0] / "records" / "spool", BLOCK_BYTES):
+            assert re.search("spool: .*ottla store repair", refusal(node))
+            run_store(node, "repair", "--yes", code=0)
+        cluster.restart(node)
+
+        until_in_sync(cluster, 2, "records")
+        assert first.stop() == 0
+        assert all(any(value in file.read_bytes() for file in record_files(node)) for value in written)
+
+
+def batch_with(offset: int) -> bytes:
+    builder = DefaultRecordBatchBuilder(2, 0, False, -1, -1, -1, 1 << 20)
+    builder.append(0, 1, None, b"%d-" % offset + b"x" * 10_000, [])
+    return offset.to_bytes(8, "big") + bytes(builder.build()[8:])
+
+
+def test_bad_sector_in_a_segment_costs_a_salvage_only_its_batches() -> None:
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        batches = [batch_with(offset) for offset in range(6)]
+        segment = node.folder / "00000000000000000000.log"
+        segment.write_bytes(b"".join(batches))
+
+        # It has the end of the second batch, and the header of the third.
+        with bad_sector(node, segment, 2 * len(batches[0]) // BLOCK_BYTES * BLOCK_BYTES):
+            command = [*node.within, OTTLA, "store", "salvage", segment, "--bootstrap-server", node.bootstrap, "--to", "saved"]
+            ran = subprocess.run(command, capture_output=True, text=True, timeout=120)
+        assert ran.returncode == 1 and "damaged records are left out" in ran.stderr, ran.stdout + ran.stderr
+        assert [message.value()[:2] for message in messages(node, "saved")] == [b"0-", b"3-", b"4-", b"5-"]
 
 
 def test_bad_sector_in_a_small_file_is_named_by_a_backup() -> None:

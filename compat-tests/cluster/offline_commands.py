@@ -123,24 +123,32 @@ def test_offline_backup_of_a_broker_guards_against_the_retention_of_older_contro
         cluster.restart(holder)
 
 
+def kill_with_spool(cluster: Cluster) -> list[bytes]:
+    """Writes to the second of two nodes until its spool has the newest record. Returns all values."""
+    first, node = cluster.nodes.values()
+    [data] = log_dirs(node)
+    # The writes of a single replica are synced, so they do not use the spool.
+    create(first, "records", "2:1")
+    spool = data / "records" / "spool"
+    producer = Producer({"bootstrap.servers": node.bootstrap, "linger.ms": 0, "log_level": 0})
+    values: list[bytes] = []
+
+    def append() -> bool:
+        values.append(b"long-%d-" % len(values) + b"x" * 100_000)
+        producer.produce("records", values[-1])
+        assert producer.flush(20) == 0
+        return spool.exists() and values[-1] in spool.read_bytes()
+
+    until("the spool is in use", append, 10, pause_s=0)
+    node.kill()
+    return values
+
+
 def test_offline_salvage_reads_the_spool() -> None:
     with Cluster(voters=1, outside=1) as cluster:
         first, node = cluster.nodes.values()
         [data] = log_dirs(node)
-        # The writes of a single replica are synced, so they do not use the spool.
-        create(first, "records", "2:1")
-        spool = data / "records" / "spool"
-        producer = Producer({"bootstrap.servers": node.bootstrap, "linger.ms": 0, "log_level": 0})
-        values: list[bytes] = []
-
-        def append() -> bool:
-            values.append(b"long-%d-" % len(values) + b"x" * 100_000)
-            producer.produce("records", values[-1])
-            assert producer.flush(20) == 0
-            return spool.exists() and values[-1] in spool.read_bytes()
-
-        until("the spool is in use", append, 10, pause_s=0)
-        node.kill()
+        values = kill_with_spool(cluster)
         aside = shutil.copytree(data / "records", node.folder / "aside")
         # The broker may have drained its spool just before the kill.
         for path in aside.glob("*.rec"):

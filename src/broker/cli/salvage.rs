@@ -6,6 +6,7 @@
 
 mod archived;
 pub(super) mod files;
+mod intact_batches;
 mod live;
 mod outcomes;
 mod records;

@@ -98,12 +98,10 @@ impl LooseFile {
 
     /// `None` if the run is damaged.
     pub fn read(&self, run: &LooseRun) -> Option<Bytes> {
-        self.read_unchecked(run).filter(|batches| self.seed.checksum(run.position, batches) == run.crc)
-    }
-
-    /// The caller must check each batch.
-    pub fn read_unchecked(&self, run: &LooseRun) -> Option<Bytes> {
-        self.file.read_at(run.position, run.length_bytes).ok()
+        self.file
+            .read_at(run.position, run.length_bytes)
+            .ok()
+            .filter(|batches| self.seed.checksum(run.position, batches) == run.crc)
     }
 }
 

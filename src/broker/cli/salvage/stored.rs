@@ -5,11 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::SalvageError;
+use super::intact_batches::{Found, IntactBatches, POSSIBLE_OFFSETS};
 use super::outcomes::Outcomes;
 use super::records::{self, Record};
 use crate::protocol::record_batch::{BatchView, Batches};
@@ -17,12 +19,8 @@ use crate::store::backup::{lacks_marked_end, spool_in, spooled_runs};
 use crate::store::loose_file::{self, LooseFile};
 use crate::types::TopicIdPartition;
 
-/// A batch begins with its offset and the length of its rest.
-const BATCH_PREFIX_BYTES: usize = 12;
 /// Adjacent batches are read together up to this size.
 const EXTENT_BYTES: usize = 1 << 20;
-/// A larger length is damage.
-const MOST_BATCH_BYTES: usize = 1 << 30;
 
 #[derive(Default)]
 pub(super) struct Stored {
@@ -83,19 +81,14 @@ impl Stored {
 
         let mut is_damaged = contents.has_holes;
         for run in &contents.runs {
-            let partition = self.partitions.entry(format!("{folder}#{}", run.local_id.0)).or_default();
-            let intact = file.read(run);
-            let is_intact = intact.is_some();
-            is_damaged |= !is_intact;
-            let batches = intact.or_else(|| file.read_unchecked(run)).unwrap_or_default();
-            for batch in Batches::new(&batches) {
+            let name = format!("{folder}#{}", run.local_id.0);
+            if let Some(batches) = file.read(run) {
+                is_damaged |= !self.partitions.entry(name).or_default().add_all(path, run.position, &batches);
+            } else {
                 // In a damaged run, no checksum covers a batch's offset.
-                let batch = batch.ok().filter(|batch| {
-                    is_intact || (run.base_offset..=run.last_offset).contains(&batch.header.base_offset)
-                });
-                let is_added =
-                    batch.is_some_and(|batch| partition.add(path, run.position + batch.position as u64, &batch));
-                is_damaged |= !is_added;
+                let offsets = run.base_offset..run.last_offset.saturating_add(1);
+                self.add_intact(&name, path, run.position..run.position + run.length_bytes as u64, offsets)?;
+                is_damaged = true;
             }
         }
         report_damage(is_damaged)
@@ -110,10 +103,7 @@ impl Stored {
             let partition = self.partitions.entry(format!("{folder}#{}", run.local_id.0)).or_default();
             let mut batches = vec![0; run.length_bytes];
             file.read_exact_at(&mut batches, run.position)?;
-            for batch in Batches::new(&batches) {
-                is_damaged |=
-                    !batch.is_ok_and(|batch| partition.add(path, run.position + batch.position as u64, &batch));
-            }
+            is_damaged |= !partition.add_all(path, run.position, &batches);
         }
         report_damage(is_damaged)
     }
@@ -122,29 +112,77 @@ impl Stored {
         // All adopted segments lie in one folder, whatever their partition.
         let is_adopted = path.extension().is_some_and(|extension| extension == "kafka");
         let name = if is_adopted { path.display().to_string() } else { folder_of(path) };
-        let partition = self.partitions.entry(name).or_default();
 
+        let file_bytes = fs::metadata(path)?.len();
+        let intact_bytes = self.add_intact(&name, path, 0..file_bytes, POSSIBLE_OFFSETS)?;
+        report_damage(intact_bytes != file_bytes)
+    }
+
+    /// Adds the intact batches at these positions that begin within `offsets`. Returns their size.
+    fn add_intact(
+        &mut self,
+        name: &str,
+        path: &Rc<Path>,
+        positions: Range<u64>,
+        offsets: Range<i64>,
+    ) -> io::Result<u64> {
         let file = File::open(path)?;
-        let file_bytes = file.metadata()?.len();
-        let mut position = 0;
-        let mut is_damaged = false;
-        while position < file_bytes {
-            let broken = || io::Error::other(format!("no batch can be read from byte {position} on"));
-            let bytes = batch_at(&file, position).ok_or_else(broken)?;
-            let batch = BatchView::parse(&bytes).map_err(|_| broken())?;
-            is_damaged |= !partition.add(path, position, &batch);
-            position += bytes.len() as u64;
+        let add = |partition: &mut StoredPartition, found: &Found| {
+            offsets.contains(&found.header.base_offset) && partition.add_all(path, found.position, &found.bytes)
+        };
+
+        let mut intact_bytes = 0;
+        let mut end_offset = offsets.start;
+        let mut unframed: Vec<Stretch> = Vec::new();
+        let partition = self.partitions.entry(name.to_owned()).or_default();
+        for found in IntactBatches::new(&file, positions.clone()) {
+            intact_bytes += found.bytes.len() as u64;
+            if !found.is_framed {
+                let base_offset = found.header.base_offset;
+                unframed.push(Stretch { positions: found.position..found.end(), base_offset });
+            } else if let Some(last) = unframed.last_mut() {
+                // It is only as certain as the batch whose length leads to it.
+                last.positions.end = found.end();
+            } else if add(partition, &found) {
+                end_offset = found.header.last_offset() + 1;
+            }
         }
-        report_damage(is_damaged)
+
+        for stretch in unframed {
+            // A record's value can look like batches. So people choose those that do not clearly go on with the others.
+            let name = match stretch.positions.end == positions.end && stretch.base_offset >= end_offset {
+                true => name.to_owned(),
+                false => format!("{name} behind damage, at byte {} of {}", stretch.positions.start, path.display()),
+            };
+            let partition = self.partitions.entry(name).or_default();
+            for found in IntactBatches::new(&file, stretch.positions) {
+                add(partition, &found);
+            }
+        }
+        Ok(intact_bytes)
     }
 }
 
+/// Adjacent batches to which no length leads from those before.
+struct Stretch {
+    positions: Range<u64>,
+    base_offset: i64,
+}
+
 impl StoredPartition {
+    /// Returns false if one of the batches is damaged.
+    fn add_all(&mut self, path: &Rc<Path>, position: u64, batches: &[u8]) -> bool {
+        let mut is_intact = true;
+        for batch in Batches::new(batches) {
+            is_intact &= batch.is_ok_and(|batch| self.add(path, position + batch.position as u64, &batch));
+        }
+        is_intact
+    }
+
     /// Returns false if the batch is damaged.
     fn add(&mut self, path: &Rc<Path>, position: u64, batch: &BatchView<'_>) -> bool {
         let base_offset = batch.header.base_offset;
-        // No checksum covers the offset, and sums must not overflow.
-        if !(0..i64::MAX / 2).contains(&base_offset) || batch.check_crc().is_err() {
+        if !POSSIBLE_OFFSETS.contains(&base_offset) || batch.check_crc().is_err() {
             return false;
         }
         self.outcomes.add(batch);
@@ -239,18 +277,6 @@ fn folder_of(path: &Path) -> String {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")).display().to_string()
 }
 
-fn batch_at(file: &File, position: u64) -> Option<Vec<u8>> {
-    let mut prefix = [0; BATCH_PREFIX_BYTES];
-    file.read_exact_at(&mut prefix, position).ok()?;
-    let rest_bytes = u32::from_be_bytes(*prefix.last_chunk()?) as usize;
-    if rest_bytes > MOST_BATCH_BYTES {
-        return None;
-    }
-
-    let mut bytes = vec![0; BATCH_PREFIX_BYTES + rest_bytes];
-    file.read_exact_at(&mut bytes, position).ok().map(|()| bytes)
-}
-
 fn check_end(records: &Path) -> io::Result<()> {
     match lacks_marked_end(records)? {
         true => Err(io::Error::other("the newest acknowledged writes are damaged or missing, and are left out")),
@@ -264,4 +290,69 @@ fn report_damage(is_damaged: bool) -> io::Result<()> {
 
 fn unreadable(path: &Path, error: &io::Error) -> SalvageError {
     SalvageError::Refused(format!("cannot read {}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::batch_builder::BatchBuilder;
+    use crate::protocol::compression::Compression;
+
+    const LENGTH_AT: usize = 8;
+
+    fn batch(offset: i64, value: &[u8]) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(Compression::None).base_offset(offset);
+        builder.add(0, None, Some(value), &[]);
+        builder.build().unwrap().to_vec()
+    }
+
+    /// Their headers lie on both sides of the borders of blocks.
+    fn batches() -> Vec<Vec<u8>> {
+        (0..8).map(|offset| batch(offset, &[7; 4_010])).collect()
+    }
+
+    /// The offsets of each partition in the list, and whether the command reports a loss.
+    fn salvaged(batches: &[Vec<u8>]) -> (Vec<Vec<i64>>, bool) {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("0.log"), batches.concat()).unwrap();
+        let stored = Stored::find(&[folder.path().to_owned()]).unwrap();
+
+        let offsets = |partition: &StoredPartition| {
+            let mut records = partition.records();
+            std::iter::from_fn(|| records.next().unwrap()).map(|(record, _)| record.offset).collect()
+        };
+        (stored.partitions.values().map(offsets).collect(), !stored.losses.is_empty())
+    }
+
+    #[test]
+    fn a_wrong_byte_in_a_header_costs_only_its_batch() {
+        assert_eq!(salvaged(&batches()), (vec![Vec::from_iter(0..8)], false));
+
+        for damaged in 0..8 {
+            // The length's bytes, the magic and the checksum.
+            for at in [8, 9, 10, 11, 16, 17] {
+                let mut batches = batches();
+                batches[damaged][at] ^= 0x10;
+                let others = (0..8).filter(|offset| *offset != damaged as i64).collect();
+                assert_eq!(salvaged(&batches), (vec![others], true), "byte {at} of batch {damaged}");
+            }
+        }
+    }
+
+    #[test]
+    fn batches_between_two_lost_lengths_are_listed_apart() {
+        let mut batches = batches();
+        batches[1][100] ^= 1;
+        batches[3].fill(0);
+        batches[6].fill(0);
+        assert_eq!(salvaged(&batches), (vec![vec![0, 2, 7], vec![4, 5]], true));
+    }
+
+    #[test]
+    fn a_value_that_is_a_batch_does_not_join_the_partition() {
+        let mut batches = batches();
+        batches[3] = batch(3, &batch(900, b"a value"));
+        batches[3][LENGTH_AT] ^= 1;
+        assert_eq!(salvaged(&batches), (vec![vec![0, 1, 2, 4, 5, 6, 7], vec![900]], true));
+    }
 }
