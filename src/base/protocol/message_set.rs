@@ -21,7 +21,7 @@ use super::record_batch::{
     Attributes, BatchView, LOG_OVERHEAD_BYTES, MAGIC_V2, NO_TIMESTAMP, TimestampType, batch_size,
 };
 use super::records::RecordReader;
-use super::unpacker::{Unpacker, set_lz4_header_checksum};
+use super::unpacker::{Unpacker, has_second_lz4_frame, set_lz4_header_checksum};
 use super::wire::{Reader, WireError, put_length};
 
 /// The same place in all formats.
@@ -225,6 +225,11 @@ pub fn produced_to_batch(records: &[u8], now_ms: i64, max_decompressed_bytes: us
     };
     let first = whole(records)?.ok_or(BatchError::NoBatch { have: records.len() })?;
     let codec = first.compression()?;
+    // These formats have no count that would show its messages. Kafka acknowledges them, and no consumer gets them.
+    if codec == Compression::Lz4 && first.content.value.is_some_and(has_second_lz4_frame) {
+        return Err(BatchError::Message("it has more than one lz4 frame"));
+    }
+
     let mut builder = BatchBuilder::new(codec);
     let (mut message, mut rest) = (first, records);
     loop {

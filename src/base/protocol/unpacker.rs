@@ -146,8 +146,10 @@ struct Lz4Blocks<'a> {
 const LZ4_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 /// Version 1 and independent blocks. The flags for a content size and a content checksum may be set, too.
 const LZ4_FLAGS: u8 = 0b0110_0000;
-const LZ4_OPTIONS: u8 = LZ4_CONTENT_SIZE | 0b0000_0100;
+const LZ4_OPTIONS: u8 = LZ4_CONTENT_SIZE | LZ4_CONTENT_CHECKSUM;
+const LZ4_CONTENT_CHECKSUM: u8 = 0b0000_0100;
 const LZ4_CONTENT_SIZE: u8 = 0b0000_1000;
+const LZ4_BLOCK_CHECKSUMS: u8 = 0b0001_0000;
 /// This bit in a block's length says that the block is not compressed.
 const LZ4_PLAIN: u32 = 1 << 31;
 /// The best compression of lz4.
@@ -194,6 +196,29 @@ impl<'a> Lz4Blocks<'a> {
         let too_large = || io::Error::other("an lz4 block is larger than its frame allows");
         place.get_mut(..block.len()).ok_or_else(too_large)?.copy_from_slice(block);
         Ok(Some(block.len()))
+    }
+}
+
+/// Whether another lz4 frame follows the first one. An [`Unpacker`] ends before it, as Kafka does.
+pub(super) fn has_second_lz4_frame(input: &[u8]) -> bool {
+    after_lz4_frame(input).is_some_and(|rest| rest.starts_with(&LZ4_MAGIC))
+}
+
+/// `None` if the input does not begin with a whole frame.
+fn after_lz4_frame(input: &[u8]) -> Option<&[u8]> {
+    // The flags, the block size and the header's checksum.
+    const LEAST_DESCRIPTOR_BYTES: usize = 3;
+
+    let descriptor = input.strip_prefix(&LZ4_MAGIC)?;
+    let flags = *descriptor.first()?;
+    let bytes_if = |flag: u8, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
+    let mut rest = descriptor.get(LEAST_DESCRIPTOR_BYTES + bytes_if(LZ4_CONTENT_SIZE, 8)..)?;
+    loop {
+        let (length, block) = rest.split_first_chunk()?;
+        rest = match u32::from_le_bytes(*length) {
+            0 => return block.get(bytes_if(LZ4_CONTENT_CHECKSUM, 4)..),
+            length => block.get((length & !LZ4_PLAIN) as usize + bytes_if(LZ4_BLOCK_CHECKSUMS, 4)..)?,
+        };
     }
 }
 
@@ -332,6 +357,7 @@ mod tests {
                     let packed = encoder.finish().unwrap();
                     assert_eq!(Lz4Blocks::new(&packed).is_some(), is_fast && !block_sums);
                     assert!(unpack(Compression::Lz4, &packed, input.len()).unwrap() == input);
+                    assert!(!has_second_lz4_frame(&packed) && has_second_lz4_frame(&packed.repeat(2)));
                 }
             }
         }

@@ -69,6 +69,21 @@ fn a_batch_with_only_earlier_records_gives_nothing() {
 }
 
 #[test]
+fn a_producer_hears_of_a_second_lz4_frame_and_a_stored_one_stays_unread() {
+    for magic in [0, 1] {
+        let single = messages(&compacted(BatchBuilder::new(Compression::Lz4)), magic, 0);
+        let wrapper = Message::parse(&single).unwrap();
+        let frames = wrapper.content.value.unwrap().repeat(2);
+        let mut double = Vec::new();
+        Content { value: Some(&frames), ..wrapper.content }.write(magic, wrapper.offset, &mut double);
+
+        assert!(produced_to_batch(&single, 0, PLENTY).is_ok());
+        assert_eq!(produced_to_batch(&double, 0, PLENTY), Err(BatchError::Message("it has more than one lz4 frame")));
+        assert_eq!(stored(&double), stored(&single));
+    }
+}
+
+#[test]
 fn damage_gets_no_new_checksum() {
     let mut batch = compacted(BatchBuilder::default());
     batch[100] ^= 1;
