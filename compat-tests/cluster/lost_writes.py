@@ -11,6 +11,7 @@ from losses import create, log_dirs, write
 from lost_tails import SETTINGS, commit, committed, prepare
 from nodes import Cluster, Node, eventually
 from replication import until_in_sync
+from salvage import ottla_store
 from share import TOPIC
 
 BLOCK_BYTES = 4096
@@ -85,7 +86,7 @@ def test_a_repair_keeps_the_records_behind_a_lost_write() -> None:
 
         node.kill()
         change_group(node, b"records-lost", lose)
-        change_group(node, b"records-2", flip_bit(9))
+        change_group(node, b"records-2", flip_bit(1))
         change_group(node, b"records-3", flip_bit(80))
         assert "kept 3 records" in store(node, "repair", "--yes")
         assert saved_files(node) == []
@@ -94,6 +95,26 @@ def test_a_repair_keeps_the_records_behind_a_lost_write() -> None:
         write_one_by_one(node, "records-4", "quiet-2")
         assert offsets_and_values(node, "records") == [(offset, f"records-{offset}") for offset in (0, 2, 3, 4)]
         assert offsets_and_values(node, "quiet") == [(offset, f"quiet-{offset}") for offset in range(3)]
+
+
+def test_a_repair_removes_no_later_record_that_it_cannot_save_unless_it_is_told_to() -> None:
+    for may_lose in (False, True):
+        with Cluster(voters=1) as cluster:
+            node = cluster.nodes[1]
+            [data] = log_dirs(node)
+            create(node, "records", "1")
+            write_one_by_one(node, "records-0", "records-lost", "records-2")
+
+            node.kill()
+            change_group(node, b"records-lost", lose)
+            (data / "truncated").write_text("not a folder")
+            assert "--lose-records" in ottla_store("repair", "--yes", data, code=1)
+
+            if not may_lose:
+                (data / "truncated").unlink()
+            store(node, "repair", "--yes", *["--lose-records"] * may_lose)
+            cluster.restart(node)
+            assert values(node) == (["records-0"] if may_lose else ["records-0", "records-2"])
 
 
 def test_a_group_skips_nothing_if_a_repair_keeps_its_commit_but_not_its_records() -> None:

@@ -57,6 +57,8 @@ pub struct StoreOptions {
     pub move_round_bytes: usize,
     /// Whether to delete everything that follows damaged writes, so that the store can be written again. If not, a damaged store opens read-only.
     pub cut_damage: bool,
+    /// Whether that also deletes intact runs which cannot be saved first.
+    pub cut_unsaved: bool,
     /// Whether it is proven that only the last process has died, and neither its machine nor its disk.
     pub has_kept_writes: bool,
     /// Whether to open although the spool or other records are gone, because other brokers can have them.
@@ -100,6 +102,7 @@ impl StoreOptions {
             joined_run_bytes: RUN_TARGET_BYTES,
             move_round_bytes: 32 * 1024 * 1024,
             cut_damage: false,
+            cut_unsaved: false,
             has_kept_writes: false,
             has_other_replicas: false,
             fast_read_bytes_per_s: 400_000_000,

@@ -78,6 +78,9 @@ pub(super) struct RepairOptions {
     /// Do not search the record files for old copies of the damaged records. For a disk with too little room for them.
     #[arg(long)]
     ignore_old_copies: bool,
+    /// Remove the intact records behind a lost write even if they cannot be saved first. For a full disk.
+    #[arg(long)]
+    lose_records: bool,
 }
 
 #[derive(Args, Debug)]
@@ -358,7 +361,7 @@ fn report_zeroed(saved: &[backup::Saved]) -> u8 {
 }
 
 fn strays(path: &Path, remove: bool, only: &StrayFilter) -> Result<u8, String> {
-    let store = open(path, false)?;
+    let store = open(path, None)?;
     let failed = |error: StoreError| error.to_string();
     let mut found = Vec::new();
     for row in store.partitions().map_err(failed)? {
@@ -396,19 +399,20 @@ fn strays(path: &Path, remove: bool, only: &StrayFilter) -> Result<u8, String> {
     Ok(0)
 }
 
-fn open(path: &Path, cut_damage: bool) -> Result<DiskStore, String> {
-    try_open(path, cut_damage)?.map_err(|error| error.to_string())
+fn open(path: &Path, cut: Option<RepairOptions>) -> Result<DiskStore, String> {
+    try_open(path, cut)?.map_err(|error| error.to_string())
 }
 
-/// The inner error is one that a repair may get past.
-fn try_open(path: &Path, cut_damage: bool) -> Result<Result<DiskStore, OpenError>, String> {
+/// With `cut`, it removes what follows a loss. The inner error is one that a repair may get past.
+fn try_open(path: &Path, cut: Option<RepairOptions>) -> Result<Result<DiskStore, OpenError>, String> {
     if !disk::was_opened(path) && !disk::has_records(path) {
         return Err(format!("{} is not a log directory of Ottla: it has no store.properties", path.display()));
     }
     spare::prepare_start(path);
 
     let has_kept_writes = continuity::is_kill_proven(path);
-    match DiskStore::open(StoreOptions { cut_damage, has_kept_writes, ..StoreOptions::new(path) }) {
+    let (cut_damage, cut_unsaved) = (cut.is_some(), cut.is_some_and(|options| options.lose_records));
+    match DiskStore::open(StoreOptions { cut_damage, cut_unsaved, has_kept_writes, ..StoreOptions::new(path) }) {
         Err(error @ (OpenError::InUse { .. } | OpenError::NewerFormat { .. })) => Err(error.to_string()),
         opened => Ok(opened),
     }
@@ -438,7 +442,7 @@ fn report_lost_end(path: &Path, end_before: Option<u64>) -> bool {
 
 fn check(path: &Path) -> Result<u8, String> {
     let end_before = backup::acknowledged_end(path);
-    let store = open(path, false)?;
+    let store = open(path, None)?;
     let has_lost_end = report_lost_end(path, end_before);
     let lost_writes = match store.health() {
         Health::ReadOnly { reason } => Some(reason),
@@ -487,7 +491,7 @@ fn show(path: &Path, broken: &[Broken], partitions: &[PartitionRow]) {
 
 fn repair(path: &Path, options: RepairOptions) -> Result<u8, String> {
     let end_before = backup::acknowledged_end(path);
-    let store = match try_open(path, false)? {
+    let store = match try_open(path, None)? {
         Ok(store) => store,
         Err(error) => return go_on_without(path, options, &error.to_string()),
     };
@@ -515,7 +519,7 @@ fn repair(path: &Path, options: RepairOptions) -> Result<u8, String> {
     }
     if lost_writes {
         println!(
-            "{}: the disk has lost writes that it had confirmed. Later records stay where that is safe, and the others go to truncated/. Both need twice their size in free space: without it, they are removed.",
+            "{}: the disk has lost writes that it had confirmed. Later records stay where that is safe, and the others go to truncated/. Both need twice their size in free space.",
             path.display()
         );
         println!("Each partition is complete up to its last record before the loss:");
@@ -534,7 +538,7 @@ fn repair(path: &Path, options: RepairOptions) -> Result<u8, String> {
     let store = match lost_writes {
         true => {
             drop(store);
-            cut_at_loss(path)?
+            cut_at_loss(path, options)?
         }
         false => Arc::new(store),
     };
@@ -551,7 +555,7 @@ fn go_on_without(path: &Path, options: RepairOptions, error: &str) -> Result<u8,
         println!("Nothing was changed.");
         return Ok(REFUSED);
     }
-    let store = cut_at_loss(path)?;
+    let store = cut_at_loss(path, options)?;
     let broken = find(&store)?;
     show(path, &broken, &store.partitions().map_err(|error| error.to_string())?);
     let dead = find_dead_runs(&store, &broken, options)?;
@@ -560,7 +564,7 @@ fn go_on_without(path: &Path, options: RepairOptions, error: &str) -> Result<u8,
 
 /// Opens the store without what follows a loss. That removes the signs of the loss, and the repair may be interrupted
 /// afterwards. So the notes come first.
-fn cut_at_loss(path: &Path) -> Result<Arc<DiskStore>, String> {
+fn cut_at_loss(path: &Path, options: RepairOptions) -> Result<Arc<DiskStore>, String> {
     spare::prepare_start(path);
     directory_history::Mark::LostWrites.put(path, true).map_err(|error| {
         let path = path.display();
@@ -569,7 +573,7 @@ fn cut_at_loss(path: &Path) -> Result<Arc<DiskStore>, String> {
     remove_manifest(path)?;
 
     // The mark stays if this fails, because a part may be cut already.
-    let store = Arc::new(open(path, true)?);
+    let store = Arc::new(open(path, Some(options))?);
     store.mark_repaired().map_err(|error| error.to_string())?;
     block_on(store.note_lost_ends())?.map_err(|error| error.to_string())?;
 

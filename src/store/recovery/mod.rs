@@ -342,6 +342,10 @@ impl<'a> Recovery<'a> {
             return Ok(Vec::new());
         }
 
+        let must_save = match self.options.cut_damage {
+            true => !self.options.cut_unsaved,
+            false => end.sequence < self.acknowledged_below && !self.options.has_other_replicas,
+        };
         let mut salvage = Salvage::new(&self.options.path, &self.applier.table, end.sequence);
         for file_id in file_ids.range(end.file_id..) {
             let file = file_name(*file_id);
@@ -349,9 +353,9 @@ impl<'a> Recovery<'a> {
             match self.open(*file_id).and_then(|mut walked| salvage.save(&mut walked, start)) {
                 // The file has no group of this store.
                 Ok(()) | Err(StoreError::Damaged { .. }) => {}
-                Err(error) if end.sequence < self.acknowledged_below && !self.options.may_lose_records() => {
+                Err(error) if must_save => {
                     let what = format!(
-                        "it has acknowledged records behind a lost write, and they cannot be saved ({error}). Free some space, or give them up with `ottla store repair`"
+                        "it has intact records behind a lost write, and they cannot be saved ({error}). Free some space, or give them up with `ottla store repair --lose-records`"
                     );
                     return Err(StoreError::Io { file, what });
                 }

@@ -232,20 +232,20 @@ mod tests {
     }
 
     #[test]
-    fn only_a_repair_cuts_acknowledged_runs_that_cannot_be_saved() {
+    fn only_a_repair_with_consent_cuts_acknowledged_runs_that_cannot_be_saved() {
         for repairs in [false, true] {
             let killed = Killed::new();
             let path = killed.folder.path();
             killed.damage(1, header);
             fs::write(path.join(TRUNCATED), "not a folder").unwrap();
 
-            for _ in 0..2 {
-                let error = DiskStore::open(options(path)).err().unwrap().to_string();
-                assert!(error.contains("ottla store repair"), "{error}");
+            for cut_damage in [false, true, false] {
+                let error = DiskStore::open(StoreOptions { cut_damage, ..options(path) }).err().unwrap().to_string();
+                assert!(error.contains("ottla store repair --lose-records"), "{error}");
             }
 
             if repairs {
-                DiskStore::open(StoreOptions { cut_damage: true, ..options(path) }).unwrap();
+                DiskStore::open(StoreOptions { cut_damage: true, cut_unsaved: true, ..options(path) }).unwrap();
             } else {
                 fs::remove_file(path.join(TRUNCATED)).unwrap();
                 killed.open(false);
