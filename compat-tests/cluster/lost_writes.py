@@ -66,6 +66,8 @@ def test_flipped_bits_in_the_headers_of_the_newest_writes_cost_nothing() -> None
         change_group(node, b"records-1", flip_bit(9))
         # In the directory, and in the last group.
         change_group(node, b"records-4", flip_bit(80))
+        # It exits with 1 if it leaves a record out.
+        assert "offsets 0 to 4," in ottla_store("salvage", log_dirs(node)[0] / "records")
         cluster.restart(node)
 
         write_one_by_one(node, "records-5")

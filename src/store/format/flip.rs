@@ -1,6 +1,12 @@
 //! Finds a flipped bit in the header or the directory of a write group, by the checksum that shows it.
 
 use super::record_file::{GROUP_HEADER_BYTES, GroupHeader, Seed, one_byte_earlier};
+use super::walk::Walked;
+use crate::StoreError;
+
+/// Other damage looks like a flipped bit by chance, once in 2^32 for each bit of the directory. So a long directory
+/// stays broken.
+const LONGEST_DIRECTORY_BYTES: usize = 64 * 1024;
 
 /// The bits that are wrong in one byte of a group.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -18,6 +24,22 @@ impl Flip {
     }
 }
 
+/// Also returns the group's correct header.
+pub(crate) fn find_flip(walked: &mut Walked, position: u64) -> Result<Option<(GroupHeader, Flip)>, StoreError> {
+    let seed = walked.seed;
+    let Some((header, _)) = walked.header(position)? else {
+        return Ok(flip_in_header(walked.read(position, GROUP_HEADER_BYTES)?, seed, position));
+    };
+    if header.directory_bytes as usize > LONGEST_DIRECTORY_BYTES {
+        return Ok(None);
+    }
+
+    let directory_position = GroupHeader::directory_position(position);
+    let directory = walked.read(directory_position, header.directory_bytes as usize)?;
+    let difference = seed.checksum(directory_position, directory) ^ header.directory_crc;
+    Ok(flip_in_directory(difference, directory.len()).map(|flip| (header, flip)))
+}
+
 /// Tries every value of every byte. There are few, and the directory must confirm most fields.
 pub(crate) fn flip_in_header(stored: &[u8], seed: Seed, position: u64) -> Option<(GroupHeader, Flip)> {
     let stored: &[u8; GROUP_HEADER_BYTES] =
@@ -32,7 +54,7 @@ pub(crate) fn flip_in_header(stored: &[u8], seed: Seed, position: u64) -> Option
 }
 
 /// Runs the difference of the checksums backwards, to the byte at which it is a single bit.
-pub(crate) fn flip_in_directory(mut difference: u32, directory_bytes: usize) -> Option<Flip> {
+fn flip_in_directory(mut difference: u32, directory_bytes: usize) -> Option<Flip> {
     (0..directory_bytes).rev().find_map(|at| {
         difference = one_byte_earlier(difference);
         let bits = u8::try_from(difference).ok().filter(|bits| bits.is_power_of_two())?;

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::flip::find_flip;
 use super::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, GROUP_HEADER_BYTES, Seed, file_id_of};
 use super::walk::{ReadGroup, Walked};
 use super::write_group::Change;
@@ -72,7 +73,10 @@ impl LooseFile {
         let mut position = FILE_HEADER_BYTES as u64;
         let mut last_end = position;
         while position < walked.length {
-            if let Some(group) = self.group_at(&mut walked, position)? {
+            let group = self.group_at(&mut walked, position)?;
+            // Only where a group is due, because each attempt reads from the file.
+            let corrected = || (position == last_end).then(|| self.corrected_group_at(position)).flatten();
+            if let Some(group) = group.or_else(corrected) {
                 contents.has_holes |= position != last_end;
                 position = group.end;
                 last_end = group.end;
@@ -94,6 +98,18 @@ impl LooseFile {
         let Ok(block) = self.file.read_at(position, BLOCK_BYTES) else { return Ok(None) };
         walked.suppose(position, block);
         Ok(walked.begun_group_at(position).unwrap_or(None))
+    }
+
+    /// The group with one flipped bit in its header or its directory. The file stays as it is.
+    fn corrected_group_at(&self, position: u64) -> Option<ReadGroup> {
+        let mut walked = Walked::new(Arc::clone(&self.file), self.seed).ok()?;
+        let (header, flip) = find_flip(&mut walked, position).ok()??;
+        let length_bytes = (header.runs_position(position) - position) as usize;
+        let mut bytes = walked.read(position, length_bytes).ok()?.to_vec();
+
+        flip.undo(&mut bytes);
+        walked.suppose(position, bytes.into());
+        walked.begun_group_at(position).ok()?
     }
 
     /// `None` if the run is damaged.

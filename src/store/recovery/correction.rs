@@ -9,15 +9,11 @@ use std::sync::Arc;
 
 use super::{Recovery, cursor_after};
 use crate::StoreError;
-use crate::format::flip::{Flip, flip_in_directory, flip_in_header};
+use crate::format::flip::find_flip;
 use crate::format::new_file::aligned;
-use crate::format::record_file::{FILE_HEADER_BYTES, GROUP_HEADER_BYTES, GroupHeader, file_name, padded};
+use crate::format::record_file::{FILE_HEADER_BYTES, GroupHeader, file_name, padded};
 use crate::format::walk::{Cursor, ReadGroup, Walked};
 use crate::io::{BLOCK_BYTES, WriteMode};
-
-/// Other damage looks like a flipped bit by chance, once in 2^32 for each bit of the directory. So a long directory
-/// stays broken.
-const LONGEST_DIRECTORY_BYTES: usize = 64 * 1024;
 
 impl Recovery<'_> {
     /// Corrects the groups from the cursor on, in their files.
@@ -92,20 +88,4 @@ fn correct_group_at(walked: &mut Walked, position: u64) -> Result<(), StoreError
     tracing::warn!(file, position = byte, "corrected a damaged byte in a record file; check the disk and the memory");
     walked.suppose(position, bytes);
     Ok(())
-}
-
-/// Also returns the group's correct header.
-fn find_flip(walked: &mut Walked, position: u64) -> Result<Option<(GroupHeader, Flip)>, StoreError> {
-    let seed = walked.seed;
-    let Some((header, _)) = walked.header(position)? else {
-        return Ok(flip_in_header(walked.read(position, GROUP_HEADER_BYTES)?, seed, position));
-    };
-    if header.directory_bytes as usize > LONGEST_DIRECTORY_BYTES {
-        return Ok(None);
-    }
-
-    let directory_position = GroupHeader::directory_position(position);
-    let directory = walked.read(directory_position, header.directory_bytes as usize)?;
-    let difference = seed.checksum(directory_position, directory) ^ header.directory_crc;
-    Ok(flip_in_directory(difference, directory.len()).map(|flip| (header, flip)))
 }

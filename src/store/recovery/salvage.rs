@@ -57,7 +57,10 @@ impl<'a> Salvage<'a> {
         let failed = |what| StoreError::Io { file: TRUNCATED.to_owned(), what };
         let bytes: u64 = runs.values().flatten().map(|run| run.length_bytes as u64).sum();
         if !spare::has_free(self.log_dir, 2 * bytes) {
-            return Err(failed(format!("it needs {} bytes of free space", 2 * bytes)));
+            return Err(failed(format!(
+                "this file needs {} bytes of free space, and later ones may need more",
+                2 * bytes
+            )));
         }
         let saved = self.write(walked, &runs).map_err(|error| failed(error.to_string()))?;
         self.saved.extend(saved);
