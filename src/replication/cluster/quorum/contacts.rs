@@ -291,6 +291,16 @@ impl Contacts {
         state.pulses.iter().rfind(|pulse| pulse.node == node && pulse.end.is_none()).map(|pulse| pulse.incarnation)
     }
 
+    /// Whether a node's pulse is open, or a process of it has just spoken and no pulse has shown its end. After this
+    /// node's restart, the others can go on holding their pulses to its last process.
+    pub fn seems_to_run(&self, node: BrokerId) -> bool {
+        let state = self.state.lock();
+        let pulses = || state.pulses.iter().filter(|pulse| pulse.node == node);
+        let speaker = state.speakers.get(&node).filter(|(_, at)| at.elapsed() < ALIVE);
+        pulses().any(|pulse| pulse.end.is_none())
+            || speaker.is_some_and(|(incarnation, _)| pulses().all(|pulse| pulse.incarnation != *incarnation))
+    }
+
     /// The end of a node's last process. `None` if one is alive, or if this node never saw a pulse.
     pub fn end_of_node(&self, node: BrokerId) -> Option<End> {
         let state = self.state.lock();
@@ -311,5 +321,30 @@ impl Contacts {
     /// Resolves with the next refusal after this call.
     pub fn next_refused_vote(&self) -> Notified<'_> {
         self.refused_votes.notified()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::time::SystemClock;
+    use std::sync::Arc;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_without_a_pulse_seems_to_run_while_it_speaks() {
+        let contacts = Contacts::new(Arc::new(SystemClock));
+        let process = Uuid::from_u128(7);
+        assert!(!contacts.seems_to_run(1));
+
+        contacts.speaks(1, process);
+        assert!(contacts.seems_to_run(1));
+        tokio::time::sleep(ALIVE).await;
+        assert!(!contacts.seems_to_run(1));
+
+        contacts.pulse_began(1, process, 5);
+        assert!(contacts.seems_to_run(1));
+        contacts.speaks(1, process);
+        contacts.connection_ended(5);
+        assert!(!contacts.seems_to_run(1));
     }
 }

@@ -187,7 +187,8 @@ impl Voter {
     /// Whether enough voters run to elect a leader. One that hangs counts too.
     pub(in crate::cluster) fn sees_majority(&self) -> bool {
         let (voters, _) = self.members().membership();
-        voters.iter().filter(|voter| self.process_of(voter.node_id).is_some()).count() * 2 > voters.len()
+        let runs = |id: BrokerId| id == self.node_id() || self.contacts().seems_to_run(id);
+        voters.iter().filter(|voter| runs(voter.node_id)).count() * 2 > voters.len()
     }
 
     fn keeps_majority_without(&self, stopping: BrokerId) -> bool {
