@@ -380,6 +380,9 @@ impl Comparison {
                 Response::Done
             }
             Request::HasForgotten => Response::HasForgotten(true),
+            Request::MissesPulse { incarnation } => {
+                Response::MissesPulse(contacts.misses_pulse(from.node_id, incarnation))
+            }
             Request::Clock => Response::Clock { wall_ms: contacts.wall_ms() },
             _ => Response::Refused(Refusal::OtherMember { member: *member }),
         }

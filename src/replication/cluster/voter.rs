@@ -620,6 +620,9 @@ impl Voter {
             }
             Request::Inheritance => Response::Inheritance(self.inheritance.clone()),
             Request::HasForgotten => Response::HasForgotten(watch.has_forgotten()),
+            Request::MissesPulse { incarnation } => {
+                Response::MissesPulse(contacts.misses_pulse(from.node_id, incarnation))
+            }
             Request::Clock => Response::Clock { wall_ms: contacts.wall_ms() },
             Request::Goodbye { incarnation } => {
                 contacts.said_goodbye(from.node_id, incarnation);

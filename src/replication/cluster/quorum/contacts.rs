@@ -285,6 +285,13 @@ impl Contacts {
         self.state.lock().pulses.iter().any(is_open)
     }
 
+    /// Whether a process that runs should open a new pulse. One that has said goodbye must not.
+    pub fn misses_pulse(&self, node: BrokerId, incarnation: Uuid) -> bool {
+        let state = self.state.lock();
+        let pulse = state.pulses.iter().find(|pulse| pulse.node == node && pulse.incarnation == incarnation);
+        pulse.is_none_or(|pulse| pulse.end.is_some() && !pulse.leaves)
+    }
+
     /// The process of a node whose pulse is open.
     pub fn process_of(&self, node: BrokerId) -> Option<Uuid> {
         let state = self.state.lock();
@@ -292,7 +299,7 @@ impl Contacts {
     }
 
     /// Whether a node's pulse is open, or a process of it has just spoken and no pulse has shown its end. After this
-    /// node's restart, the others can go on holding their pulses to its last process.
+    /// node's restart, the others need a moment to notice that their pulses lead to its last process.
     pub fn seems_to_run(&self, node: BrokerId) -> bool {
         let state = self.state.lock();
         let pulses = || state.pulses.iter().filter(|pulse| pulse.node == node);
@@ -346,5 +353,21 @@ mod tests {
         contacts.speaks(1, process);
         contacts.connection_ended(5);
         assert!(!contacts.seems_to_run(1));
+    }
+
+    #[tokio::test]
+    async fn an_ended_pulse_is_missed_unless_its_process_has_said_goodbye() {
+        let contacts = Contacts::new(Arc::new(SystemClock));
+        let process = Uuid::from_u128(7);
+        assert!(contacts.misses_pulse(1, process));
+
+        contacts.pulse_began(1, process, 5);
+        assert!(!contacts.misses_pulse(1, process));
+        contacts.connection_ended(5);
+        assert!(contacts.misses_pulse(1, process));
+
+        contacts.pulse_began(1, process, 6);
+        contacts.said_goodbye(1, process);
+        assert!(!contacts.misses_pulse(1, process));
     }
 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use super::raft::message::{Introduction, Request, Response};
-use super::raft::network::Network;
+use super::raft::message::{Introduction, MISSES_PULSE_SINCE, Request, Response};
+use super::raft::network::{Network, TransportError};
 use crate::cluster::metadata::publish::Publisher;
 use crate::types::BrokerId;
 use crate::types::lease::Lease;
@@ -69,10 +70,10 @@ impl Pulser {
     async fn beat(self: Arc<Self>, voter: BrokerId, address: String) {
         let mut pause = FIRST_PAUSE;
         loop {
-            let request = Request::Pulse { incarnation: self.network.incarnation };
+            let is_open = AtomicBool::new(false);
             let held = tokio::select! {
-                held = self.network.hold(voter, &address, request) => held,
-                () = self.show_life(voter, &address) => Ok(()),
+                held = self.hold(voter, &address, &is_open) => held,
+                () = self.show_life(voter, &address, &is_open) => Ok(()),
             };
             match held {
                 Ok(()) => {
@@ -88,18 +89,46 @@ impl Pulser {
         }
     }
 
-    /// Runs for ever.
-    async fn show_life(&self, voter: BrokerId, address: &str) {
+    /// Opens the pulse, and returns when this side sees it end.
+    async fn hold(&self, voter: BrokerId, address: &str, is_open: &AtomicBool) -> Result<(), TransportError> {
+        let request = Request::Pulse { incarnation: self.network.incarnation };
+        let ended = self.network.hold(voter, address, request).await?;
+        is_open.store(true, Ordering::Relaxed);
+        ended.await;
+        Ok(())
+    }
+
+    /// Returns when the voter misses the open pulse. A quiet connection does not show that the voter has lost power, or
+    /// has given the connection up during a cut in the network.
+    async fn show_life(&self, voter: BrokerId, address: &str, is_open: &AtomicBool) {
         self.introduce(voter, address).await;
         let mut has_answered = true;
         loop {
-            sleep(SIGN_INTERVAL).await;
-            let answer = self.network.ask(voter, address, None, Request::Clock).await;
-            if let Err(error) = &answer {
-                tracing::debug!(%error, "a voter does not answer");
-                // The pulse may have ended only on the voter's side.
-                if has_answered {
-                    self.lease.doubt();
+            // A voter that returns waits only a moment for the pulses.
+            sleep(if has_answered { SIGN_INTERVAL } else { LONGEST_PAUSE }).await;
+
+            let can_tell = self.network.contacts.format_of(voter) >= Some(MISSES_PULSE_SINCE);
+            let request = if can_tell && is_open.load(Ordering::Relaxed) {
+                Request::MissesPulse { incarnation: self.network.incarnation }
+            } else {
+                Request::Clock
+            };
+            let answer = self.network.ask(voter, address, None, request).await;
+            match &answer {
+                Ok(Response::MissesPulse(true)) => {
+                    tracing::info!(
+                        voter,
+                        "only the voter has seen the connection to it end: this node opens a new one"
+                    );
+                    return;
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::debug!(%error, "a voter does not answer");
+                    // The pulse may have ended only on the voter's side.
+                    if has_answered {
+                        self.lease.doubt();
+                    }
                 }
             }
             has_answered = answer.is_ok();

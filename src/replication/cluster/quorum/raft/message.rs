@@ -104,7 +104,14 @@ pub enum Request {
     Inheritance,
     /// Whether a voter is from a backup or went back in time, and has not compared its log with the others yet.
     HasForgotten,
+    /// Whether a voter lacks the pulse that this process holds open.
+    MissesPulse {
+        incarnation: Uuid,
+    },
 }
+
+/// The format version that first had [`Request::MissesPulse`].
+pub const MISSES_PULSE_SINCE: u8 = 7;
 
 impl Request {
     /// The format version that first had this request, with all that is in it. A node that does not know it answers [`Refusal::Unreadable`].
@@ -115,6 +122,7 @@ impl Request {
             Self::Broker(request) => request.since(),
             Self::Inheritance => 6,
             Self::HasForgotten => 7,
+            Self::MissesPulse { .. } => MISSES_PULSE_SINCE,
             Self::InstallSnapshot(_)
             | Self::Vote(_)
             | Self::Canvass
@@ -147,6 +155,7 @@ pub enum Response {
     /// A granted vote, from a voter whose disk may have gone back.
     UnprovenVote(VoteResponse<MemberId>),
     HasForgotten(bool),
+    MissesPulse(bool),
 }
 
 /// How a voter stands before an election.
@@ -226,6 +235,7 @@ impl Response {
             Self::Inheritance(_) => "Inheritance",
             Self::UnprovenVote(_) => "UnprovenVote",
             Self::HasForgotten(_) => "HasForgotten",
+            Self::MissesPulse(_) => "MissesPulse",
         }
     }
 }

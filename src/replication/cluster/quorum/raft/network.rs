@@ -153,8 +153,8 @@ impl Network {
         Ok(response)
     }
 
-    /// Asks a node on a connection that both keep, and returns when that has ended.
-    pub async fn hold(&self, node: BrokerId, address: &str, request: Request) -> Result<(), TransportError> {
+    /// Asks a node on a connection that both keep, and returns what resolves when that has ended.
+    pub async fn hold(&self, node: BrokerId, address: &str, request: Request) -> Result<Ended, TransportError> {
         let address = &*self.address(node, address);
         let message = self.message(node, address, None, request)?;
         let mut attempt = Attempt { addresses: &self.addresses, node, address, has_answered: false };
@@ -162,9 +162,7 @@ impl Network {
         let (answer, ended) = within(self.patience, node, address, held).await?;
         self.read(node, address, &answer)?;
         attempt.has_answered = true;
-        drop(attempt);
-        ended.await;
-        Ok(())
+        Ok(ended)
     }
 
     fn message(
