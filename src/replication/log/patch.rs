@@ -103,11 +103,11 @@ impl Batch {
     }
 
     fn is_stand_in(&self) -> bool {
-        is_stand_in_marker(&self.header) || (self.header.max_timestamp_ms == NO_TIMESTAMP && self.is_filler())
+        is_stand_in(&self.header)
     }
 
     fn is_filler(&self) -> bool {
-        self.header.record_count == 0 && !self.header.has_producer_id()
+        is_filler(&self.header)
     }
 
     fn marker(&self) -> Option<EndMarker> {
@@ -161,6 +161,15 @@ impl PartitionLog {
         // For one offset only, so that no truncation falls into it.
         Batch::parse(empty_batch(offset, offset, self.epoch_at(offset)?.unwrap_or(0)))
     }
+}
+
+fn is_filler(header: &BatchHeader) -> bool {
+    header.record_count == 0 && !header.has_producer_id()
+}
+
+/// Whether this batch only stands in the place of a lost one.
+pub(crate) fn is_stand_in(header: &BatchHeader) -> bool {
+    is_stand_in_marker(header) || (header.max_timestamp_ms == NO_TIMESTAMP && is_filler(header))
 }
 
 /// Whether a repair has written this marker in the place of a lost one.
@@ -481,6 +490,17 @@ impl Patch {
         Ok(())
     }
 
+    /// A follower learns of an epoch from its first batch. If it took the epoch to begin behind a hole, it would let an
+    /// old leader keep a discarded tail there, and take that tail for the missing records.
+    fn put_epoch_starts(&mut self, log: &PartitionLog) -> Result<(), LogError> {
+        for entry in log.epochs()?.entries().iter().skip(1) {
+            if self.damaged.iter().any(|offsets| offsets.contains(&entry.start_offset)) {
+                self.put(log.filler(entry.start_offset)?);
+            }
+        }
+        Ok(())
+    }
+
     /// Without a batch at the last offset, a reader would never get there.
     fn put_end(&mut self, log: &PartitionLog) -> Result<(), LogError> {
         self.put(log.filler(self.offsets.end - 1)?);
@@ -513,6 +533,7 @@ impl Patch {
     async fn replace_runs(mut self, log: &PartitionLog, is_mended: bool) -> Result<bool, LogError> {
         self.take_overlapped_runs(log).await?;
         self.put_abort_markers(log)?;
+        self.put_epoch_starts(log)?;
         // A stand-in may lie within the offsets of a real batch, so a run should not end there.
         let ends_with_stand_in = self.batches.values().next_back().is_some_and(Batch::is_stand_in);
         if self.offsets.end >= log.end_offset() || ends_with_stand_in {

@@ -83,6 +83,33 @@ async fn transactions_end_as_they_did_whichever_batches_a_repair_removes() {
     }
 }
 
+/// A log with two records for each of these leader epochs, each pair in a run of its own.
+fn with_epochs(epochs: &[i32]) -> Fixture {
+    let fixture = fixture();
+    for (sequence, epoch) in (0..).step_by(2).zip(epochs) {
+        append_in_epoch(&fixture.log, &idempotent(0, sequence, 2), *epoch).expect("appended");
+    }
+    fixture
+}
+
+#[tokio::test]
+async fn a_copy_of_a_hole_takes_no_discarded_tail_for_the_missing_records() {
+    let (damaged, intact) = (with_epochs(&[1, 1, 2, 2, 2]), with_epochs(&[1, 1, 2, 2, 2]));
+    let deposed = with_epochs(&[1, 1, 1, 1]);
+    [4, 6].into_iter().for_each(|base_offset| damaged.store.break_run(base_offset));
+    let (leader, follower) = (repaired(damaged).await, fixture());
+    copy(&leader.log, &follower.log).await;
+    assert_eq!(follower.log.diverging_epoch(1, 8), Ok(Some((1, 4))));
+
+    let mut patch = follower.log.begin_patch(0..10, PATCH_RUNS).await.expect("read");
+    let added = patch.add(&follower.log, &all_batches(&deposed.log).await, &[]).expect("added");
+    assert!(added.differs && patch.added_bytes() == 0);
+
+    patch.add(&follower.log, &all_batches(&intact.log).await, &[]).expect("added");
+    assert_eq!(patch.apply(&follower.log).await, Ok(true));
+    assert_eq!(all_batches(&follower.log).await, all_batches(&intact.log).await);
+}
+
 #[tokio::test]
 async fn an_open_transaction_without_its_first_batch_can_still_be_aborted() {
     let leader = fixture();

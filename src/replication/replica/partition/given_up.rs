@@ -7,6 +7,7 @@ use std::ops::Range;
 use tracing::warn;
 
 use super::{Partition, rows};
+use crate::log::patch::is_stand_in;
 use crate::protocol::record_batch::Batches;
 use crate::store::StateRow;
 use crate::types::BrokerId;
@@ -111,7 +112,7 @@ impl Partition {
         let mut next_offset = from_offset;
         for batch in Batches::new(records).map_while(Result::ok) {
             let end_offset = batch.header.last_offset() + 1;
-            if batch.header.base_offset > next_offset {
+            if batch.header.base_offset > next_offset || is_stand_in(&batch.header) {
                 // With the batch behind it, which may be a stand-in.
                 self.add_copied_holes(GivenUp {
                     offsets: next_offset..end_offset,
