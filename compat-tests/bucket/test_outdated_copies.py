@@ -11,7 +11,7 @@ from stores import FolderStore
 from test_compacted import COMPACTED, compact_once, delete, values_of
 from test_last_copies import spoil_disk
 from test_replicas import until_in_sync
-from test_restored_policy import TIERED, check_ways_out, delete_first_key_and_tier, lose_first_objects
+from test_restored_policy import TIERED, check_ways_out, delete_first_key, lose_first_objects, tier
 from test_two_histories import stays_unreadable
 from test_unclean_elections import elect
 
@@ -77,7 +77,8 @@ def restore_from_before_deletion(site: Site, restored: Node, topics: list[Topic]
     site.restart(restored)
     for topic in topics:
         until_in_sync(topic, in_sync)
-        delete_first_key_and_tier(site, topic)
+        delete_first_key(topic)
+        tier(site, topic)
 
     same(restored.stop(), 0)
     restored.empty()

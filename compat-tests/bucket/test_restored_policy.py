@@ -3,7 +3,7 @@
 import contextlib
 
 from kit import LATEST, MIB, Site, Topic, first_offset, ottla, same
-from nodes import eventually
+from nodes import eventually, pause, resume
 from runner import Schedule
 from stores import FolderStore
 from test_compacted import COMPACTED, compact_once, delete, values_of
@@ -51,11 +51,23 @@ def test_a_leader_finds_what_it_has_evicted_since_its_topic_was_compacted(folder
             topic.check(range(30))
 
 
-def delete_first_key_and_tier(site: Site, topic: Topic) -> None:
+def delete_first_key(topic: Topic) -> None:
     delete(topic, b"0")
     eventually("the tombstone is gone", lambda: not values_of(compact_once(topic), b"0"))
+
+
+def tier(site: Site, topic: Topic) -> None:
     site.alter(topic, TIERED)
     topic.until_evicted(topic.offset(LATEST))
+
+
+def uncommitted_tail(folder: FolderStore, topic: Topic) -> dict[str, bytes]:
+    """The newest object under the number of the next upload, as if the change of the policy had overtaken its commit."""
+    topic.until_archived(topic.offset(LATEST))
+    key = topic.segments(folder)[-1]
+    partition_folder, name = key.rsplit("/", 1)
+    number, rest = name.split("-", 1)
+    return {f"{partition_folder}/{int(number) + 1:010}-{rest}": folder.get(key)}
 
 
 def check_ways_out(site: Site, folder: FolderStore, lost: dict[str, bytes], put_back: Topic, copied: Topic) -> None:
@@ -67,14 +79,20 @@ def check_ways_out(site: Site, folder: FolderStore, lost: dict[str, bytes], put_
     same(copied.read()[:250], list(range(250)))
 
 
-def lose_first_objects(folder: FolderStore, topics: list[Topic]) -> dict[str, bytes]:
-    lost = {}
-    for key in [key for topic in topics for key in topic.segments(folder) if first_offset(key) == 0]:
+def objects_of(folder: FolderStore, topic: Topic) -> dict[str, bytes]:
+    objects = {}
+    for key in topic.segments(folder):
         # The garbage collector deletes the earlier uploads at the same time.
         with contextlib.suppress(FileNotFoundError):
-            content = folder.get(key)
+            objects[key] = folder.get(key)
+    return objects
+
+
+def lose_first_objects(folder: FolderStore, topics: list[Topic]) -> dict[str, bytes]:
+    lost = {key: content for topic in topics for key, content in objects_of(folder, topic).items() if first_offset(key) == 0}
+    for key in lost:
+        with contextlib.suppress(FileNotFoundError):
             folder.delete(key)
-            lost[key] = content
     return lost
 
 
@@ -90,7 +108,10 @@ def test_an_old_upload_brings_a_deleted_key_back_only_if_a_person_asks(folder: F
         whole_chains = {key: folder.get(key) for topic in topics for key in topic.segments(folder)}
 
         for topic in topics:
-            delete_first_key_and_tier(site, topic)
+            delete_first_key(topic)
+        whole_chains |= uncommitted_tail(folder, copied)
+        for topic in topics:
+            tier(site, topic)
         eventually("the old uploads are deleted", lambda: not whole_chains.keys() & folder.sizes().keys())
 
         same(broker.stop(), 0)
@@ -116,6 +137,42 @@ def test_an_old_upload_brings_a_deleted_key_back_only_if_a_person_asks(folder: F
         check_ways_out(site, folder, lost, put_back, copied)
 
 
+@Schedule(seconds=25)
+def test_an_upload_between_the_backup_and_the_eviction_brings_no_deleted_key_back(folder: FolderStore) -> None:
+    with Site(folder, outside=1) as site:
+        controller, broker = site.nodes.values()
+        topic = site.create("table", COMPACTED | {"segment.bytes": MIB, "max.compaction.lag.ms": 1000}, replicas="2")
+        topic.write(range(250), keys=1000)
+        topic.until_archived(250)
+        ottla("store", "backup", site.folder / "backup", "--config", controller.write_properties())
+        in_backup = set(topic.segments(folder))
+
+        eventually("the log is uploaded anew", lambda: compact_once(topic) and not in_backup & folder.sizes().keys())
+        pause(broker)
+        between = objects_of(folder, topic)
+        resume(broker)
+        delete_first_key(topic)
+        tier(site, topic)
+
+        same(broker.stop(), 0)
+        controller.kill()
+        controller.empty()
+        (site.folder / "backup").rename(controller.folder / "data")
+        # The bucket goes back too, but not as far.
+        for key in topic.segments(folder):
+            folder.delete(key)
+        for key, content in between.items():
+            folder.put(key, content)
+        site.restart(controller)
+        site.alter(topic, TIERED)
+        site.restart(broker)
+        site.bucket("claim", "--yes")
+
+        stays_unreadable(site, topic, 0)
+        site.alter(topic, "ottla.outdated.replica.policy=copy")
+        eventually("the old upload is readable", lambda: record_at(topic, 0) == 0)
+
+
 @Schedule(seconds=20)
 def test_an_old_upload_does_not_replace_a_segment_that_is_lost_after_the_rebuild(folder: FolderStore) -> None:
     with Site(folder, outside=1) as site:
@@ -128,7 +185,8 @@ def test_an_old_upload_does_not_replace_a_segment_that_is_lost_after_the_rebuild
         whole_chains = {key: folder.get(key) for topic in topics for key in topic.segments(folder)}
 
         for topic in topics:
-            delete_first_key_and_tier(site, topic)
+            delete_first_key(topic)
+            tier(site, topic)
 
         same(broker.stop(), 0)
         controller.kill()

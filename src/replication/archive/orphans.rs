@@ -145,6 +145,8 @@ pub(super) struct Search<'a> {
     pub was_compacted: bool,
     /// The offset after the last tombstone that the leader's log has removed.
     pub purged_end: i64,
+    /// The first number of the chain to which the leader has evicted those offsets. 0 if that is not known.
+    pub evicted_number: u64,
 }
 
 impl Search<'_> {

@@ -1,44 +1,98 @@
 //! Keeps a rebuild from mixing two uploads of a compacted log. One may have a value whose tombstone the other lacks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Orphan, Orphans, Search, has_same_contents, overlaps, with_ancestors};
 use crate::bucket::segment::Segment;
+use crate::types::LeaderEpoch;
+
+/// An upload of a whole log, with the tails that follow it.
+///
+/// Uploads that were never committed leave objects with the number of the next one. So the number alone does not say
+/// what belongs together.
+struct Upload<'a> {
+    members: Vec<&'a Orphan>,
+    first_number: u64,
+    /// Of the first commit, if a footer says it.
+    first_epoch: Option<LeaderEpoch>,
+    /// [`Orphan::lowest_number`] of all orphans, by their [`Segment::random`].
+    lowest_numbers: BTreeMap<u64, u64>,
+}
+
+impl<'a> Upload<'a> {
+    fn latest(orphans: &'a [Orphan], usable: &[Segment]) -> Option<Self> {
+        let lowest_numbers: BTreeMap<u64, u64> =
+            orphans.iter().map(|orphan| (orphan.segment.random, orphan.lowest_number)).collect();
+        let recency = |one: &&Segment| (one.number, lowest_numbers.get(&one.random), one.end_offset, one.leader_epoch);
+        let newest = *usable.iter().max_by_key(recency)?;
+
+        let chain = with_ancestors(orphans, &[newest]);
+        let members: Vec<&Orphan> = orphans.iter().filter(|orphan| chain.contains(&orphan.segment.random)).collect();
+        let first_number = members.iter().map(|orphan| orphan.lowest_number).fold(newest.number, u64::min);
+
+        let named = members.iter().flat_map(|orphan| orphan.previous.into_iter().chain([orphan.segment]));
+        let first_commit = named.filter(|one| one.number == first_number && !one.is_hole());
+        let first_epoch = first_commit.map(|one| one.leader_epoch).min();
+        Some(Self { members, first_number, first_epoch, lowest_numbers })
+    }
+
+    /// Whether it is an orphan whose footer names no earlier commit.
+    fn begins_chain(&self, segment: &Segment) -> bool {
+        self.lowest_numbers.get(&segment.random) == Some(&segment.number)
+    }
+
+    fn supersedes(&self, segment: &Segment) -> bool {
+        // The end of a topic's compaction begins a leader epoch.
+        let has_failed_before = !self.begins_chain(segment) || Some(segment.leader_epoch) < self.first_epoch;
+        segment.number < self.first_number || (segment.number == self.first_number && has_failed_before)
+    }
+}
 
 impl Search<'_> {
     /// A compacted log is uploaded anew before it evicts. The objects of earlier chains are **outdated**: they may have
     /// values whose tombstones that upload lacks.
     pub(super) fn refuse_outdated(&self, orphans: &[Orphan], found: &mut Orphans) {
-        let Some(&latest) = found.usable.iter().max_by_key(|one| (one.number, one.end_offset)) else { return };
-        let latest_chain = with_ancestors(orphans, &[latest]);
-        let members = orphans.iter().filter(|orphan| latest_chain.contains(&orphan.segment.random));
-        let first_number = members.clone().map(|orphan| orphan.lowest_number).fold(latest.number, u64::min);
+        let Some(latest) = Upload::latest(orphans, &found.usable) else { return };
 
-        let is_old_chain = self.chain.is_some_and(|chain| first_number <= chain.newest.segment.number);
-        if !is_old_chain {
-            found.refused.extend(found.usable.extract_if(.., |segment| segment.number < first_number));
+        let old_chain = self.chain.filter(|chain| latest.first_number <= chain.newest.segment.number);
+        if let Some(chain) = old_chain {
+            // Another upload of the whole log has failed. It may lack tombstones, too.
+            let is_other_upload = |one: &mut Segment| one.number > chain.first_number && latest.begins_chain(one);
+            found.refused.extend(found.usable.extract_if(.., is_other_upload));
+        } else {
+            found.refused.extend(found.usable.extract_if(.., |one| latest.supersedes(one)));
+            let is_ended = self.chain.is_none() && latest.first_number < self.number;
+            found.ended_first_number = is_ended.then_some(latest.first_number);
+        }
+
+        if old_chain.is_some() || latest.first_number < self.evicted_number {
+            let clean_end = old_chain.and_then(|chain| chain.whole).map_or(0, |whole| whole.clean_end);
+            self.refuse_without_tombstones(clean_end, found);
+        } else {
             // If the latest is of an interrupted rebuild, it may not lead to the other objects of its chain.
             let usable: BTreeSet<u64> = found.usable.iter().map(|segment| segment.random).collect();
             let others = orphans.iter().filter(|orphan| usable.contains(&orphan.segment.random));
-            let previous = others.chain(members).filter_map(|orphan| orphan.previous);
-            found.awaited.extend(previous.filter(|one| !one.is_hole() && one.number >= first_number));
-            found.ended_first_number = (self.chain.is_none() && first_number < self.number).then_some(first_number);
-        } else if self.purged_end > latest.end_offset {
-            // All of the later upload is lost. But a replica may have its records, or a part of it may return.
-            found.refused.append(&mut found.usable);
-        } else if let Some(gap_end) = self.last_gap_among_tombstones(&found.usable) {
-            found.refused.extend(found.usable.extract_if(.., |segment| segment.base_offset < gap_end));
+            let previous = others.chain(latest.members).filter_map(|orphan| orphan.previous);
+            found.awaited.extend(previous.filter(|one| !one.is_hole() && one.number >= latest.first_number));
         }
     }
 
-    /// The end of the last offsets that these segments lack, of those where only the old chain had tombstones.
-    fn last_gap_among_tombstones(&self, segments: &[Segment]) -> Option<i64> {
-        let clean_end = self.chain?.whole?.clean_end;
-        let mut offset = self.purged_end;
-        while let Some(before) = segments.iter().find(|segment| segment.offsets().contains(&(offset - 1))) {
-            offset = before.base_offset;
+    /// All of the last upload is lost. An earlier one counts only as far as it has the tombstones that the log has
+    /// removed. Those below `clean_end` were applied before that upload.
+    fn refuse_without_tombstones(&self, clean_end: i64, found: &mut Orphans) {
+        if found.usable.iter().all(|segment| segment.end_offset < self.purged_end) {
+            // A replica may have its records, or a part of it may return.
+            found.refused.append(&mut found.usable);
+            return;
         }
-        (offset > clean_end.max(self.offsets.start)).then_some(offset)
+
+        let mut gap_end = self.purged_end;
+        while let Some(before) = found.usable.iter().find(|segment| segment.offsets().contains(&(gap_end - 1))) {
+            gap_end = before.base_offset;
+        }
+        if gap_end > clean_end.max(self.offsets.start) {
+            found.refused.extend(found.usable.extract_if(.., |segment| segment.base_offset < gap_end));
+        }
     }
 
     /// Outdated objects outlive the rebuild that has kept them out, and their numbers do not give them away any more. So
@@ -81,7 +135,7 @@ mod tests {
     use crate::bucket::Bucket;
     use crate::bucket::inventory::Inventory;
     use crate::bucket::segment::{Earlier, Footer, Link};
-    use crate::cluster::metadata::archive::Chain;
+    use crate::cluster::metadata::archive::{Chain, Whole};
     use crate::config::{BrokerConfig, Settings};
     use crate::sim::bucket::MemoryBucket;
     use crate::types::TopicIdPartition;
@@ -117,6 +171,7 @@ mod tests {
             is_vouched_for: false,
             was_compacted: true,
             purged_end: 0,
+            evicted_number: 0,
         };
 
         let describe = |(segment, earlier): (Segment, Earlier)| {
@@ -165,5 +220,74 @@ mod tests {
         ];
         let found = judge(None, objects, |search, all, found| search.refuse_outdated(all, found));
         assert_eq!(found.reservation(&lost.offsets()), Some(lost.random));
+    }
+
+    /// The metadata have a whole log's chain from number 1 to `newest`. The leader has removed a tombstone at offset 1,
+    /// and has evicted to the chain that begins with `evicted_number`.
+    fn judge_after_restore(newest: Segment, evicted_number: u64, objects: Vec<(Segment, Earlier)>) -> Orphans {
+        let newest = Link { segment: newest, previous: None };
+        let whole = Some(Whole { written_ms: 0, clean_end: 0 });
+        let chain = Chain { first_number: 1, oldest: segment(1, 0), newest, whole, ..Chain::default() };
+        judge(Some(chain), objects, |search, all, found| {
+            let offsets = search.offsets.clone();
+            Search { purged_end: 2, evicted_number, offsets, ..*search }.refuse_outdated(all, found);
+        })
+    }
+
+    #[test]
+    fn an_uncommitted_tail_does_not_pass_for_the_new_upload_with_its_number() {
+        let old = segment(1, 0);
+        let [lost, new] = [0, 1].map(|offset| segment(2, offset));
+        let tail = Segment { random: 7, ..new };
+        let objects = vec![(old, list(&[])), (new, list(&[lost])), (tail, list(&[old]))];
+        assert_eq!(judge_after_restore(old, 2, objects).usable, [new]);
+    }
+
+    #[test]
+    fn the_new_upload_gets_no_part_of_a_failed_one_with_its_number() {
+        let [first, last] = [0, 1].map(|offset| Segment { leader_epoch: 1, ..segment(2, offset) });
+        let [failed_first, failed_last] =
+            [0, 1].map(|offset| Segment { random: 7 + offset as u64, ..segment(2, offset) });
+        let objects = vec![
+            (first, list(&[])),
+            (failed_first, list(&[])),
+            (last, list(&[first])),
+            (failed_last, list(&[failed_first])),
+        ];
+        assert_eq!(judge_after_restore(segment(1, 0), 2, objects).usable, [first, last]);
+    }
+
+    #[test]
+    fn the_old_chain_gets_no_part_of_a_failed_upload() {
+        let [old, with_tombstone, last] = [segment(1, 0), segment(2, 1), segment(3, 2)];
+        let failed = segment(3, 1);
+        // The backup is from before the failure, or from after it.
+        for newest in [old, last] {
+            let objects = vec![
+                (old, list(&[])),
+                (with_tombstone, list(&[old])),
+                (failed, list(&[segment(3, 0)])),
+                (last, list(&[old, with_tombstone])),
+            ];
+            let usable = judge_after_restore(newest, 4, objects).usable;
+            assert!(!usable.contains(&failed) || !usable.contains(&old), "{usable:?}");
+        }
+    }
+
+    #[test]
+    fn an_upload_from_before_the_last_one_needs_the_removed_tombstones() {
+        let [first, second] = [0, 1].map(|offset| segment(2, offset));
+        let usable = |evicted_number, objects| judge_after_restore(segment(1, 0), evicted_number, objects).usable;
+
+        assert_eq!(usable(2, vec![(first, list(&[]))]), [first], "only the end of the last upload is lost");
+        assert_eq!(usable(3, vec![(first, list(&[]))]), []);
+        assert_eq!(usable(3, vec![(first, list(&[])), (second, list(&[first]))]), [first, second]);
+    }
+
+    #[test]
+    fn a_hole_is_not_reserved_for_an_upload_that_lacks_tombstones() {
+        let [first, lost, last] = [0, 1, 2].map(|offset| segment(2, offset));
+        let found = judge_after_restore(segment(1, 0), 3, vec![(first, list(&[])), (last, list(&[first, lost]))]);
+        assert_eq!((&found.usable[..], &found.awaited[..]), (&[last][..], &[][..]));
     }
 }

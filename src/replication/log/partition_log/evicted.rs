@@ -14,6 +14,7 @@ use crate::log::removal::Reason;
 use crate::store::{Durability, StateKind, StateRow, StoreError, Write};
 
 const EVICTED: &[u8] = b"evicted";
+const EVICTED_NUMBER: &[u8] = b"evicted-number";
 
 /// In `tiered_from` and `evicted_from`: the log starts where its records on the disk do.
 pub(super) const NOT_TIERED: i64 = i64::MAX;
@@ -82,6 +83,24 @@ impl PartitionLog {
     /// Notes that the archive has the records from `offset` to the local start. Version 0.2.0 did not store that.
     pub fn set_evicted_from(&self, offset: i64) -> Result<(), StoreError> {
         self.store_evicted_from(&mut self.state.lock(), offset)
+    }
+
+    /// Notes the first number of the chain to which the compacted part of this log is evicted. Metadata from a backup do
+    /// not know that earlier uploads are outdated.
+    pub fn set_evicted_number(&self, number: u64) -> Result<(), StoreError> {
+        let value = Some(Bytes::copy_from_slice(&number.to_be_bytes()));
+        let row = StateRow { kind: StateKind::Partition, key: Bytes::from_static(EVICTED_NUMBER), value };
+        let mut state = self.state.lock();
+        let write = Write::State { local_id: self.place.load().local_id, state: vec![row] };
+        self.write(&mut state, write, Durability::Written, Box::new(|_| {}))
+    }
+
+    /// 0 if [`Self::set_evicted_number`] has stored none. Blocks.
+    pub fn evicted_number(&self) -> Result<u64, LogError> {
+        let place = self.place();
+        let rows = place.store.state_from(place.local_id, StateKind::Partition, EVICTED_NUMBER, 1)?;
+        let value = rows.into_iter().find(|(key, _)| key == EVICTED_NUMBER).map(|(_, value)| value);
+        Ok(value.and_then(|mut value| value.try_get_u64().ok()).unwrap_or(0))
     }
 
     /// The partition's log start has moved to `offset`, which is at most the local start.

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::Partition;
 use crate::bucket::inventory::unless_lost;
@@ -175,7 +175,7 @@ impl Partition {
                 if known.archiving.is_in_outage() && !self.may_end_with_lost_records(&known.archive) =>
             {
                 let reason = Reason::EvictedInOutage { archive_end: self.evictable_end() };
-                self.log.advance_start_offset(offset, reason).await?;
+                self.drop_from_disk(offset, reason).await?;
             }
             Err(LogError::Bucket(_)) | Ok(()) => {}
             Err(error) => return Err(error),
@@ -236,10 +236,23 @@ impl Partition {
             if purged.contains(&end_offset.min(seen_end)) {
                 end_offset = purged.start;
             }
-            if self.log.advance_start_offset(end_offset, Reason::Evicted { seen_end }).await? <= wanted.start {
+            if self.drop_from_disk(end_offset, Reason::Evicted { seen_end }).await? <= wanted.start {
                 return Ok(());
             }
         }
+    }
+
+    /// Returns the new local start.
+    async fn drop_from_disk(&self, end_offset: i64, reason: Reason) -> Result<i64, LogError> {
+        let purged = self.purged_offsets()?;
+        let first_number = self.archive().and_then(|archive| Some(archive.tiered()?.first_number));
+        if let Some(number) = first_number.filter(|_| purged.start < purged.end.min(end_offset))
+            && let Err(error) = self.log.set_evicted_number(number)
+        {
+            // A full disk needs the eviction more.
+            debug!(partition = %self.id(), %error, "cannot store which upload has the compacted records");
+        }
+        self.log.advance_start_offset(end_offset, reason).await
     }
 
     /// How far the bucket has the first of these offsets now.
