@@ -463,9 +463,11 @@ impl Session {
                 records = None;
                 data.error_code = ResponseError::ReplicaNotAvailable.code();
             }
-            let appended = records.map(|records| followed.append(&records, replicator)).transpose();
-            if matches!(appended, Ok(Some(_))) {
-                self.uncommitted_wait = FIRST_WAIT;
+            let appended = records.as_ref().map(|records| followed.append(records, replicator)).transpose();
+            match appended {
+                Ok(Some(_)) => self.uncommitted_wait = FIRST_WAIT,
+                Ok(None) => {}
+                Err(_) => data.records = records,
             }
             begun.push((id, data, appended));
         }
@@ -483,7 +485,10 @@ impl Session {
                         followed.follow(&data, replicator).await?;
                         return Err(error.into());
                     }
-                    Err(error) => return Err(error),
+                    Err(error) => {
+                        let is_passing = Box::pin(followed.remove_stand_ins(&data, replicator)).await?;
+                        return if is_passing { Ok(Next::Fetch) } else { Err(error) };
+                    }
                 }
                 followed.follow(&data, replicator).await
             };
@@ -576,6 +581,12 @@ impl Followed {
             directory.count_copied(records.len() as u64);
         }
         Ok(written)
+    }
+
+    /// After an append of the answer's records has failed. Returns whether the next one may succeed.
+    async fn remove_stand_ins(&self, data: &PartitionData, replicator: &Replicator) -> Result<bool, ReplicaError> {
+        let Some(records) = &data.records else { return Ok(false) };
+        self.partition.remove_stand_ins_within(records, self.leader_epoch, Some(&*replicator.leaders)).await
     }
 
     /// Takes over what an answer says about the leader's log.
