@@ -21,6 +21,7 @@ use crate::bucket::inventory::{Inventory, Object, unless_lost};
 use crate::bucket::segment::{Block, Earlier, Footer, Segment};
 use crate::cluster::metadata::archive::Chain;
 use crate::log::epochs::Epochs;
+use crate::log::partition_log::EvictedTo;
 use crate::log::patch::is_stand_in_marker;
 use crate::protocol::record_batch::{BatchHeader, Batches};
 use crate::types::TopicIdPartition;
@@ -145,8 +146,7 @@ pub(super) struct Search<'a> {
     pub was_compacted: bool,
     /// The offset after the last tombstone that the leader's log has removed.
     pub purged_end: i64,
-    /// The first number of the chain to which the leader has evicted those offsets. 0 if that is not known.
-    pub evicted_number: u64,
+    pub evicted_to: EvictedTo,
 }
 
 impl Search<'_> {

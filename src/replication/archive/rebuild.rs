@@ -176,7 +176,7 @@ impl Rebuild<'_> {
             is_vouched_for: is_vouched_for(self.archiver, self.partition),
             was_compacted: config.cleanup_compact || config.was_compacted || purged_end > 0,
             purged_end,
-            evicted_number: self.partition.log().evicted_number()?,
+            evicted_to: self.partition.log().evicted_to()?,
         };
         let mut orphans = Box::pin(search.run(&mut self.copies)).await?;
 

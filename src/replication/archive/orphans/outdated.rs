@@ -4,17 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Orphan, Orphans, Search, has_same_contents, overlaps, with_ancestors};
 use crate::bucket::segment::Segment;
-use crate::types::LeaderEpoch;
+use crate::log::partition_log::EvictedTo;
 
 /// An upload of a whole log, with the tails that follow it.
 ///
 /// Uploads that were never committed leave objects with the number of the next one. So the number alone does not say
 /// what belongs together.
 struct Upload<'a> {
+    /// Sorted by [`Segment::random`].
     members: Vec<&'a Orphan>,
     first_number: u64,
-    /// Of the first commit, if a footer says it.
-    first_epoch: Option<LeaderEpoch>,
     /// [`Orphan::lowest_number`] of all orphans, by their [`Segment::random`].
     lowest_numbers: BTreeMap<u64, u64>,
 }
@@ -23,17 +22,15 @@ impl<'a> Upload<'a> {
     fn latest(orphans: &'a [Orphan], usable: &[Segment]) -> Option<Self> {
         let lowest_numbers: BTreeMap<u64, u64> =
             orphans.iter().map(|orphan| (orphan.segment.random, orphan.lowest_number)).collect();
-        let recency = |one: &&Segment| (one.number, lowest_numbers.get(&one.random), one.end_offset, one.leader_epoch);
+        let recency = |one: &&Segment| (one.number, lowest_numbers.get(&one.random), one.end_offset);
         let newest = *usable.iter().max_by_key(recency)?;
 
         let chain = with_ancestors(orphans, &[newest]);
-        let members: Vec<&Orphan> = orphans.iter().filter(|orphan| chain.contains(&orphan.segment.random)).collect();
+        let mut members: Vec<&Orphan> =
+            orphans.iter().filter(|orphan| chain.contains(&orphan.segment.random)).collect();
+        members.sort_by_key(|orphan| orphan.segment.random);
         let first_number = members.iter().map(|orphan| orphan.lowest_number).fold(newest.number, u64::min);
-
-        let named = members.iter().flat_map(|orphan| orphan.previous.into_iter().chain([orphan.segment]));
-        let first_commit = named.filter(|one| one.number == first_number && !one.is_hole());
-        let first_epoch = first_commit.map(|one| one.leader_epoch).min();
-        Some(Self { members, first_number, first_epoch, lowest_numbers })
+        Some(Self { members, first_number, lowest_numbers })
     }
 
     /// Whether it is an orphan whose footer names no earlier commit.
@@ -41,10 +38,12 @@ impl<'a> Upload<'a> {
         self.lowest_numbers.get(&segment.random) == Some(&segment.number)
     }
 
+    fn has(&self, segment: &Segment) -> bool {
+        self.members.binary_search_by_key(&segment.random, |orphan| orphan.segment.random).is_ok()
+    }
+
     fn supersedes(&self, segment: &Segment) -> bool {
-        // The end of a topic's compaction begins a leader epoch.
-        let has_failed_before = !self.begins_chain(segment) || Some(segment.leader_epoch) < self.first_epoch;
-        segment.number < self.first_number || (segment.number == self.first_number && has_failed_before)
+        segment.number < self.first_number || (segment.number == self.first_number && !self.begins_chain(segment))
     }
 }
 
@@ -52,6 +51,10 @@ impl Search<'_> {
     /// A compacted log is uploaded anew before it evicts. The objects of earlier chains are **outdated**: they may have
     /// values whose tombstones that upload lacks.
     pub(super) fn refuse_outdated(&self, orphans: &[Orphan], found: &mut Orphans) {
+        // The end of a topic's compaction begins a leader epoch. So these are of an earlier attempt that has failed.
+        let EvictedTo { number: last_number, leader_epoch: last_epoch } = self.evicted_to;
+        let has_failed = |one: &mut Segment| one.number == last_number && one.leader_epoch < last_epoch;
+        found.refused.extend(found.usable.extract_if(.., has_failed));
         let Some(latest) = Upload::latest(orphans, &found.usable) else { return };
 
         let old_chain = self.chain.filter(|chain| latest.first_number <= chain.newest.segment.number);
@@ -65,10 +68,13 @@ impl Search<'_> {
             found.ended_first_number = is_ended.then_some(latest.first_number);
         }
 
-        if old_chain.is_some() || latest.first_number < self.evicted_number {
+        // A rebuild after an earlier restore may have given some of its objects lower numbers.
+        let is_last_upload = latest.members.iter().any(|orphan| orphan.lowest_number >= last_number);
+        if old_chain.is_some() || !is_last_upload {
             let clean_end = old_chain.and_then(|chain| chain.whole).map_or(0, |whole| whole.clean_end);
             self.refuse_without_tombstones(clean_end, found);
         } else {
+            found.refused.extend(found.usable.extract_if(.., |one| one.number < last_number && !latest.has(one)));
             // If the latest is of an interrupted rebuild, it may not lead to the other objects of its chain.
             let usable: BTreeSet<u64> = found.usable.iter().map(|segment| segment.random).collect();
             let others = orphans.iter().filter(|orphan| usable.contains(&orphan.segment.random));
@@ -145,7 +151,15 @@ mod tests {
     /// Segments with the same offset have the same contents.
     fn segment(number: u64, offset: i64) -> Segment {
         let random = number * 100 + offset as u64;
-        Segment { number, base_offset: offset, end_offset: offset + 1, random, footer_bytes: 1, ..Segment::default() }
+        Segment {
+            number,
+            leader_epoch: 1,
+            base_offset: offset,
+            end_offset: offset + 1,
+            random,
+            footer_bytes: 1,
+            ..Segment::default()
+        }
     }
 
     fn list(segments: &[Segment]) -> Earlier {
@@ -171,7 +185,7 @@ mod tests {
             is_vouched_for: false,
             was_compacted: true,
             purged_end: 0,
-            evicted_number: 0,
+            evicted_to: EvictedTo::default(),
         };
 
         let describe = |(segment, earlier): (Segment, Earlier)| {
@@ -223,14 +237,15 @@ mod tests {
     }
 
     /// The metadata have a whole log's chain from number 1 to `newest`. The leader has removed a tombstone at offset 1,
-    /// and has evicted to the chain that begins with `evicted_number`.
-    fn judge_after_restore(newest: Segment, evicted_number: u64, objects: Vec<(Segment, Earlier)>) -> Orphans {
+    /// and has evicted to the chain that begins with `number`, in leader epoch 1.
+    fn judge_after_restore(newest: Segment, number: u64, objects: Vec<(Segment, Earlier)>) -> Orphans {
         let newest = Link { segment: newest, previous: None };
         let whole = Some(Whole { written_ms: 0, clean_end: 0 });
         let chain = Chain { first_number: 1, oldest: segment(1, 0), newest, whole, ..Chain::default() };
         judge(Some(chain), objects, |search, all, found| {
             let offsets = search.offsets.clone();
-            Search { purged_end: 2, evicted_number, offsets, ..*search }.refuse_outdated(all, found);
+            let evicted_to = EvictedTo { number, leader_epoch: 1 };
+            Search { purged_end: 2, evicted_to, offsets, ..*search }.refuse_outdated(all, found);
         })
     }
 
@@ -245,16 +260,31 @@ mod tests {
 
     #[test]
     fn the_new_upload_gets_no_part_of_a_failed_one_with_its_number() {
-        let [first, last] = [0, 1].map(|offset| Segment { leader_epoch: 1, ..segment(2, offset) });
-        let [failed_first, failed_last] =
-            [0, 1].map(|offset| Segment { random: 7 + offset as u64, ..segment(2, offset) });
+        let [first, last] = [0, 1].map(|offset| segment(2, offset));
+        let failed = |one: Segment| Segment { leader_epoch: 0, random: one.random + 50, ..one };
+        let objects = vec![(first, list(&[])), (failed(first), list(&[])), (failed(last), list(&[failed(first)]))];
+        assert_eq!(judge_after_restore(segment(1, 0), 2, objects).usable, [first]);
+    }
+
+    #[test]
+    fn an_object_of_an_interrupted_rebuild_does_not_supersede_the_last_upload() {
+        let first = segment(2, 0);
+        let rebuilt = Segment { leader_epoch: 9, ..segment(2, 1) };
+        let objects = vec![(first, list(&[])), (rebuilt, list(&[]))];
+        assert_eq!(judge_after_restore(segment(1, 0), 2, objects).usable, [first, rebuilt]);
+    }
+
+    #[test]
+    fn the_last_upload_stays_usable_after_a_rebuild_has_given_it_lower_numbers() {
+        let [first, lost, rebuilt, tail] = [segment(5, 0), segment(5, 1), segment(2, 2), segment(6, 3)];
+        let between = segment(3, 2);
         let objects = vec![
             (first, list(&[])),
-            (failed_first, list(&[])),
-            (last, list(&[first])),
-            (failed_last, list(&[failed_first])),
+            (rebuilt, list(&[first, lost])),
+            (between, list(&[segment(3, 1)])),
+            (tail, list(&[first, lost, rebuilt])),
         ];
-        assert_eq!(judge_after_restore(segment(1, 0), 2, objects).usable, [first, last]);
+        assert_eq!(judge_after_restore(segment(1, 0), 5, objects).usable, [first, rebuilt, tail]);
     }
 
     #[test]
@@ -277,7 +307,7 @@ mod tests {
     #[test]
     fn an_upload_from_before_the_last_one_needs_the_removed_tombstones() {
         let [first, second] = [0, 1].map(|offset| segment(2, offset));
-        let usable = |evicted_number, objects| judge_after_restore(segment(1, 0), evicted_number, objects).usable;
+        let usable = |number, objects| judge_after_restore(segment(1, 0), number, objects).usable;
 
         assert_eq!(usable(2, vec![(first, list(&[]))]), [first], "only the end of the last upload is lost");
         assert_eq!(usable(3, vec![(first, list(&[]))]), []);

@@ -12,9 +12,10 @@ use crate::log::epochs::{EpochEntry, Epochs};
 use crate::log::producers::ProducerEntry;
 use crate::log::removal::Reason;
 use crate::store::{Durability, StateKind, StateRow, StoreError, Write};
+use crate::types::LeaderEpoch;
 
 const EVICTED: &[u8] = b"evicted";
-const EVICTED_NUMBER: &[u8] = b"evicted-number";
+const EVICTED_TO: &[u8] = b"evicted-to";
 
 /// In `tiered_from` and `evicted_from`: the log starts where its records on the disk do.
 pub(super) const NOT_TIERED: i64 = i64::MAX;
@@ -25,6 +26,20 @@ pub struct History {
     pub epochs: Epochs,
     /// If one has a transaction open, its marker follows.
     pub producers: Vec<(i64, ProducerEntry)>,
+}
+
+/// The upload to which a log has evicted its compacted part, by the name of its first commit. Metadata from a backup do
+/// not know that earlier uploads are outdated. Zero if this replica has evicted no such part.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct EvictedTo {
+    pub number: u64,
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl EvictedTo {
+    fn parse(mut value: &[u8]) -> Option<Self> {
+        Some(Self { number: value.try_get_u64().ok()?, leader_epoch: value.try_get_i32().ok()? })
+    }
 }
 
 /// It counts only while the local start is the end of these offsets. So a deletion need not remove it.
@@ -85,22 +100,21 @@ impl PartitionLog {
         self.store_evicted_from(&mut self.state.lock(), offset)
     }
 
-    /// Notes the first number of the chain to which the compacted part of this log is evicted. Metadata from a backup do
-    /// not know that earlier uploads are outdated.
-    pub fn set_evicted_number(&self, number: u64) -> Result<(), StoreError> {
-        let value = Some(Bytes::copy_from_slice(&number.to_be_bytes()));
-        let row = StateRow { kind: StateKind::Partition, key: Bytes::from_static(EVICTED_NUMBER), value };
+    pub fn set_evicted_to(&self, upload: EvictedTo) -> Result<(), StoreError> {
+        let value = [&upload.number.to_be_bytes()[..], &upload.leader_epoch.to_be_bytes()].concat();
+        let row =
+            StateRow { kind: StateKind::Partition, key: Bytes::from_static(EVICTED_TO), value: Some(value.into()) };
         let mut state = self.state.lock();
         let write = Write::State { local_id: self.place.load().local_id, state: vec![row] };
         self.write(&mut state, write, Durability::Written, Box::new(|_| {}))
     }
 
-    /// 0 if [`Self::set_evicted_number`] has stored none. Blocks.
-    pub fn evicted_number(&self) -> Result<u64, LogError> {
+    /// Blocks.
+    pub fn evicted_to(&self) -> Result<EvictedTo, LogError> {
         let place = self.place();
-        let rows = place.store.state_from(place.local_id, StateKind::Partition, EVICTED_NUMBER, 1)?;
-        let value = rows.into_iter().find(|(key, _)| key == EVICTED_NUMBER).map(|(_, value)| value);
-        Ok(value.and_then(|mut value| value.try_get_u64().ok()).unwrap_or(0))
+        let rows = place.store.state_from(place.local_id, StateKind::Partition, EVICTED_TO, 1)?;
+        let row = rows.iter().find(|(key, _)| key == EVICTED_TO);
+        Ok(row.and_then(|(_, value)| EvictedTo::parse(value)).unwrap_or_default())
     }
 
     /// The partition's log start has moved to `offset`, which is at most the local start.

@@ -21,6 +21,7 @@ use crate::bucket::{Bucket, BucketError};
 use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::log::LogError;
 use crate::log::epochs::Epochs;
+use crate::log::partition_log::EvictedTo;
 use crate::log::removal::Reason;
 use crate::store::Retention;
 
@@ -245,12 +246,14 @@ impl Partition {
     /// Returns the new local start.
     async fn drop_from_disk(&self, end_offset: i64, reason: Reason) -> Result<i64, LogError> {
         let purged = self.purged_offsets()?;
-        let first_number = self.archive().and_then(|archive| Some(archive.tiered()?.first_number));
-        if let Some(number) = first_number.filter(|_| purged.start < purged.end.min(end_offset))
-            && let Err(error) = self.log.set_evicted_number(number)
-        {
-            // A full disk needs the eviction more.
-            debug!(partition = %self.id(), %error, "cannot store which upload has the compacted records");
+        let chain = self.archive().and_then(|archive| archive.tiered().copied());
+        if let Some(Chain { first_number, oldest, .. }) = chain.filter(|_| purged.start < purged.end.min(end_offset)) {
+            // Retention may have deleted the first commit.
+            let leader_epoch = if oldest.number == first_number { oldest.leader_epoch } else { 0 };
+            if let Err(error) = self.log.set_evicted_to(EvictedTo { number: first_number, leader_epoch }) {
+                // A full disk needs the eviction more.
+                debug!(partition = %self.id(), %error, "cannot store which upload has the compacted records");
+            }
         }
         self.log.advance_start_offset(end_offset, reason).await
     }
