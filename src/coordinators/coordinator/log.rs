@@ -12,12 +12,15 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use thiserror::Error;
 
 pub use crate::log::append::TransactionEnd;
 use crate::types::LeaderEpoch;
 use crate::types::budget::Reservation;
+use crate::types::log_limit::LogLimit;
+
+static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -40,6 +43,15 @@ pub enum AppendError {
     Producer(ResponseError),
     #[error("an append before this one has failed")]
     AfterFailure,
+}
+
+impl AppendError {
+    /// Clients try again many times a second, so the same line is not repeated.
+    pub(super) fn log(&self, partition: i32, leader_epoch: LeaderEpoch) {
+        if let Some(suppressed) = LOG_LIMIT.pass(&(partition, leader_epoch, self.to_string())) {
+            tracing::warn!(partition, leader_epoch, error = %self, suppressed, "an append of a coordinator failed");
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

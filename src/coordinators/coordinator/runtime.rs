@@ -763,7 +763,7 @@ impl<S: Shard> Worker<S> {
 
     /// The batch in flight has failed, and so has everything that was decided after it.
     fn failed(&mut self, error: &AppendError) {
-        tracing::warn!(partition = self.partition, leader_epoch = self.leader_epoch, %error, "an append of a coordinator failed");
+        error.log(self.partition, self.leader_epoch);
         let later: Vec<Entry<S>> = self.queue.drain(..).collect();
         self.queued_bytes = 0;
         // What is wrong with one producer does not concern the others.
