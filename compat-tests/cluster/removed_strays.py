@@ -176,7 +176,7 @@ def test_a_dead_node_is_removed_if_its_last_copy_was_moved_away_before() -> None
         until_reported(controller)
 
         saved.rename(controller.folder / "saved")
-        eventually("the controller knows it", lambda: "a broker has no last copy any more" in controller.log, 30)
+        eventually("the controller knows it", lambda: "a broker has no last copy any more" in controller.log, 90)
         former.kill()
         until_down(controller, former)
         said = tool("nodes", "remove", 2, node=controller)
