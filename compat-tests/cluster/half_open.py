@@ -1,12 +1,14 @@
-"""Only one side sees the end of a broker's pulse to a voter. The broker must open a new one."""
+"""A voter loses its connections to brokers that still run. It must neither take them for dead, nor miss their death later."""
 
 import time
 
 from deposed import LONG_SESSIONS
-from losses import create, write
-from nodes import Cluster, Node, eventually, run, until
+from nodes import Cluster, Node, eventually, pause, resume, run, until
 from raw_batches import ask
 from runner import Schedule
+
+FENCED = "broker fenced"
+REOPENED = "this node opens a new one"
 
 
 def brokers(node: Node) -> set[int]:
@@ -52,15 +54,28 @@ def test_a_voter_notices_a_killed_broker_after_its_own_power_failure() -> None:
 
 
 @Schedule(seconds=10)
-def test_a_broker_returns_after_a_voter_has_given_up_its_connections() -> None:
-    """As after a cut in the network that outlasts TCP's keepalive."""
+def test_a_broker_stays_when_a_voter_gives_up_its_connections() -> None:
+    """As after a cut in the network that outlasts TCP's keepalive, or when a firewall forgets the connections."""
     with Cluster(voters=1, outside=1, settings=LONG_SESSIONS, has_network=True) as cluster:
         controller, broker = cluster.nodes.values()
-        create(controller, "records", "2")
         silence(controller, [broker])
         forget_connections(controller, [broker])
-        until("the broker is fenced", lambda: brokers(controller) == {1}, 30)
-
         cluster.network.heal()
+
+        eventually("the broker opens a new pulse", lambda: REOPENED in broker.log, 30)
         stay_in_the_cluster(controller, {1, 2})
-        write(controller, "records", "after", 10)
+        assert FENCED not in controller.log
+
+        broker.kill()
+        until("the killed broker has left", lambda: brokers(controller) == {1}, 30)
+
+
+@Schedule(seconds=8)
+def test_a_paused_broker_keeps_its_session_when_a_voter_closes_idle_connections() -> None:
+    with Cluster(voters=1, outside=1, settings=LONG_SESSIONS | {"connections.max.idle.ms": 2000}) as cluster:
+        controller, broker = cluster.nodes.values()
+        pause(broker)
+        time.sleep(3)
+        resume(broker)
+        stay_in_the_cluster(controller, {1, 2})
+        assert FENCED not in controller.log

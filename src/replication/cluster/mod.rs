@@ -655,9 +655,14 @@ impl Cluster {
         }
     }
 
-    /// A connection has ended by which messages may have come.
+    /// The other side has ended a connection by which messages may have come.
     pub fn connection_ended(&self, connection: u64) {
         self.pulser.network.contacts.connection_ended(connection);
+    }
+
+    /// This side has ended such a connection.
+    pub fn connection_given_up(&self, connection: u64) {
+        self.pulser.network.contacts.connection_given_up(connection);
     }
 
     /// Tells the voters that this process is about to end, so that they need not find out.

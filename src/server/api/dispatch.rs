@@ -10,7 +10,7 @@ use tracing::debug;
 
 use super::request::access;
 use super::request::context::{
-    Begun, CloseReason, Connection, Dispatch, FirstStage, Outcome, Reply, RequestContext, Scope,
+    Begun, CloseReason, ClosedBy, Connection, Dispatch, FirstStage, Outcome, Reply, RequestContext, Scope,
 };
 use super::request::error_tally::ErrorTally;
 use super::request::login::Login;
@@ -122,9 +122,12 @@ impl Dispatch for Dispatcher {
         self.broker.connections.opened(connection);
     }
 
-    fn closed(&self, connection: &Arc<Connection>, why: &str, by_fault: bool) {
-        self.broker.cluster.connection_ended(connection.id);
-        self.broker.connections.closed(connection, why, by_fault);
+    fn closed(&self, connection: &Arc<Connection>, why: &str, by: ClosedBy) {
+        match by {
+            ClosedBy::Client => self.broker.cluster.connection_ended(connection.id),
+            ClosedBy::Fault | ClosedBy::Broker => self.broker.cluster.connection_given_up(connection.id),
+        }
+        self.broker.connections.closed(connection, why, by == ClosedBy::Fault);
         self.broker.client_metrics.disconnected(connection.id, Instant::now());
         share_answers::disconnected(&self.broker, connection.id);
     }

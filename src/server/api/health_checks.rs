@@ -19,7 +19,9 @@ use super::dispatch::Dispatcher;
 use super::request::access::{Access, Resource};
 use super::request::advertised::own_address;
 use super::request::body::decode;
-use super::request::context::{Begun, CloseReason, Connection, Dispatch, FirstStage, Outcome, RequestContext, Scope};
+use super::request::context::{
+    Begun, CloseReason, ClosedBy, Connection, Dispatch, FirstStage, Outcome, RequestContext, Scope,
+};
 use super::request::reply::{Refusals, reply};
 use super::{Broker, table};
 use crate::cluster::{NO_LEADER, Topic};
@@ -55,8 +57,8 @@ impl Dispatch for HealthChecks {
         self.dispatcher.opened(connection);
     }
 
-    fn closed(&self, connection: &Arc<Connection>, why: &str, by_fault: bool) {
-        self.dispatcher.closed(connection, why, by_fault);
+    fn closed(&self, connection: &Arc<Connection>, why: &str, by: ClosedBy) {
+        self.dispatcher.closed(connection, why, by);
     }
 }
 

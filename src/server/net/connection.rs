@@ -29,7 +29,7 @@ use super::settings::{
 use super::socket::Socket;
 use super::telemetry::ListenerMetrics;
 use crate::api::request::activity::Wait;
-use crate::api::request::context::{CloseReason, Connection, Dispatch, FirstStage, Outcome};
+use crate::api::request::context::{CloseReason, ClosedBy, Connection, Dispatch, FirstStage, Outcome};
 use crate::types::budget::Reservation;
 use crate::types::piece::Piece;
 
@@ -86,6 +86,17 @@ impl Ended {
             | Self::Revoked
             | Self::Handshake(_) => true,
             Self::ByClient | Self::Idle | Self::Draining | Self::Http(_) | Self::Io(_) => false,
+        }
+    }
+
+    pub fn closed_by(&self) -> ClosedBy {
+        // The last one is from a TLS client that has not said goodbye.
+        let of_client = [io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe, io::ErrorKind::UnexpectedEof];
+        match self {
+            Self::ByClient => ClosedBy::Client,
+            Self::Io(error) if of_client.contains(&error.kind()) => ClosedBy::Client,
+            _ if self.is_fault() => ClosedBy::Fault,
+            _ => ClosedBy::Broker,
         }
     }
 }

@@ -28,7 +28,7 @@ use super::request_memory::RequestMemory;
 use super::settings::{Counted, Endpoint, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES, NetSettings};
 use super::socket::Socket as ClientSocket;
 use super::telemetry::ListenerMetrics;
-use crate::api::request::context::{CloseReason, Connection, Dispatch};
+use crate::api::request::context::{CloseReason, ClosedBy, Connection, Dispatch};
 use crate::metrics::{Registry, table};
 use crate::security::tls::{RevocationWatch, ServerTls};
 use crate::types::log_limit::LogLimit;
@@ -416,7 +416,7 @@ impl Acceptor {
         let Ok(local) = stream.local_addr() else { return };
         let id = CONNECTION_ID.fetch_add(1, Ordering::Relaxed);
         let connection = Arc::new(Connection::new(id, Arc::clone(&self.name), client, local));
-        self.shared.dispatch.closed(&connection, why, true);
+        self.shared.dispatch.closed(&connection, why, ClosedBy::Fault);
     }
 
     fn prepare(&self, stream: &TcpStream) -> io::Result<SocketAddr> {
@@ -500,9 +500,9 @@ async fn run_connection(
         .await;
     let Some(ended) = ended else {
         let why = note_refusal(&connection.listener, connection.client_address, &open.0);
-        return dispatch.closed(&connection, &why, true);
+        return dispatch.closed(&connection, &why, ClosedBy::Fault);
     };
-    dispatch.closed(&connection, &ended.to_string(), ended.is_fault());
+    dispatch.closed(&connection, &ended.to_string(), ended.closed_by());
     log_end(&connection, &ended);
     match &ended {
         Ended::SlowBody | Ended::SlowReader => open.0.too_slow.increment(1),

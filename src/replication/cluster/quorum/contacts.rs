@@ -263,13 +263,24 @@ impl Contacts {
         }
     }
 
-    /// A connection has ended. It may have been a pulse.
+    /// The other side has ended a connection. It may have been a pulse.
     pub fn connection_ended(&self, connection: u64) {
         let pulses = &mut self.state.lock().pulses;
         if let Some(pulse) = pulses.iter_mut().find(|pulse| pulse.connection == connection) {
             let now = Instant::now();
             pulse.end = Some(End { at: now, dead_from: if pulse.leaves { now } else { now + GRACE } });
             self.news.send_replace(());
+        }
+    }
+
+    /// This side has ended a connection, for example because it was idle or TCP's keepalive has failed. That is only
+    /// silence, so the process keeps its session until it opens a new pulse.
+    pub fn connection_given_up(&self, connection: u64) {
+        let pulses = &mut self.state.lock().pulses;
+        if let Some(place) = pulses.iter().position(|pulse| pulse.connection == connection && pulse.end.is_none()) {
+            let node = pulses.remove(place).node;
+            // The end of an earlier process would pass for the node's last one.
+            pulses.retain(|pulse| pulse.node != node || pulse.end.is_none());
         }
     }
 
@@ -353,6 +364,18 @@ mod tests {
         contacts.speaks(1, process);
         contacts.connection_ended(5);
         assert!(!contacts.seems_to_run(1));
+    }
+
+    #[tokio::test]
+    async fn a_pulse_that_this_side_gives_up_is_no_death() {
+        let contacts = Contacts::new(Arc::new(SystemClock));
+        let process = Uuid::from_u128(7);
+        contacts.pulse_began(1, Uuid::from_u128(6), 4);
+        contacts.connection_ended(4);
+
+        contacts.pulse_began(1, process, 5);
+        contacts.connection_given_up(5);
+        assert!(contacts.end_of_node(1).is_none() && contacts.misses_pulse(1, process));
     }
 
     #[tokio::test]

@@ -284,6 +284,17 @@ impl Begun {
     }
 }
 
+/// Who has ended a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClosedBy {
+    /// It has closed or reset the connection, as the end of its process does.
+    Client,
+    /// The broker, because of something the client did.
+    Fault,
+    /// The broker or its kernel, for example after a silence. The client may still run.
+    Broker,
+}
+
 /// Takes whole frames (without length prefix) from connections. The broker uses [`crate::api::dispatch::Dispatcher`]; the
 /// tests of `net` have their own.
 pub trait Dispatch: Send + Sync + 'static {
@@ -293,6 +304,6 @@ pub trait Dispatch: Send + Sync + 'static {
     /// Called when a connection has been accepted.
     fn opened(&self, _: &Arc<Connection>) {}
 
-    /// Called when a connection has ended. `by_fault`: the broker closed it because of something the client did.
-    fn closed(&self, _: &Arc<Connection>, _why: &str, _by_fault: bool) {}
+    /// Called when a connection has ended.
+    fn closed(&self, _: &Arc<Connection>, _why: &str, _: ClosedBy) {}
 }
