@@ -13,6 +13,15 @@ from test_two_histories import fill, record_at, stays_unreadable
 TIERED = "cleanup.policy=delete,local.retention.ms=1"
 
 
+def stop_and_restore_controller(site: Site) -> None:
+    """Leaves both nodes stopped."""
+    controller, broker = site.nodes.values()
+    same(broker.stop(), 0)
+    controller.kill()
+    controller.empty()
+    (site.folder / "backup").rename(controller.folder / "data")
+
+
 @Schedule(seconds=15)
 def test_a_leader_finds_what_it_has_evicted_since_its_topic_was_compacted(folder: FolderStore) -> None:
     with Site(folder, outside=1) as site:
@@ -29,10 +38,7 @@ def test_a_leader_finds_what_it_has_evicted_since_its_topic_was_compacted(folder
             topic.write(range(10, end), keys=100)
             topic.until_evicted(end)
 
-        same(broker.stop(), 0)
-        controller.kill()
-        controller.empty()
-        (site.folder / "backup").rename(controller.folder / "data")
+        stop_and_restore_controller(site)
         # As if the garbage collector had not come yet: this restored chain is intact, and has all offsets.
         for key, content in whole_chain.items():
             folder.put(key, content)
@@ -114,10 +120,7 @@ def test_an_old_upload_brings_a_deleted_key_back_only_if_a_person_asks(folder: F
             tier(site, topic)
         eventually("the old uploads are deleted", lambda: not whole_chains.keys() & folder.sizes().keys())
 
-        same(broker.stop(), 0)
-        controller.kill()
-        controller.empty()
-        (site.folder / "backup").rename(controller.folder / "data")
+        stop_and_restore_controller(site)
         lost = lose_first_objects(folder, topics)
         for key, content in whole_chains.items():
             folder.put(key, content)
@@ -154,10 +157,7 @@ def test_an_upload_between_the_backup_and_the_eviction_brings_no_deleted_key_bac
         delete_first_key(topic)
         tier(site, topic)
 
-        same(broker.stop(), 0)
-        controller.kill()
-        controller.empty()
-        (site.folder / "backup").rename(controller.folder / "data")
+        stop_and_restore_controller(site)
         # The bucket goes back too, but not as far.
         for key in topic.segments(folder):
             folder.delete(key)
@@ -188,10 +188,7 @@ def test_an_old_upload_does_not_replace_a_segment_that_is_lost_after_the_rebuild
             delete_first_key(topic)
             tier(site, topic)
 
-        same(broker.stop(), 0)
-        controller.kill()
-        controller.empty()
-        (site.folder / "backup").rename(controller.folder / "data")
+        stop_and_restore_controller(site)
         site.restart(controller)
         for topic in topics:
             site.alter(topic, TIERED)

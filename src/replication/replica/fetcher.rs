@@ -486,8 +486,8 @@ impl Session {
                         return Err(error.into());
                     }
                     Err(error) => {
-                        let is_passing = Box::pin(followed.remove_stand_ins(&data, replicator)).await?;
-                        return if is_passing { Ok(Next::Fetch) } else { Err(error) };
+                        let can_retry = Box::pin(followed.remove_stand_ins(&data, replicator)).await?;
+                        return if can_retry { Ok(Next::Fetch) } else { Err(error) };
                     }
                 }
                 followed.follow(&data, replicator).await

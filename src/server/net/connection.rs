@@ -90,7 +90,7 @@ impl Ended {
     }
 
     pub fn closed_by(&self) -> ClosedBy {
-        // The last one is from a TLS client that has not said goodbye.
+        // With TLS, a close without close_notify is `UnexpectedEof`.
         let of_client = [io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe, io::ErrorKind::UnexpectedEof];
         match self {
             Self::ByClient => ClosedBy::Client,

@@ -292,15 +292,14 @@ mod tests {
         let [old, with_tombstone, last] = [segment(1, 0), segment(2, 1), segment(3, 2)];
         let failed = segment(3, 1);
         // The backup is from before the failure, or from after it.
-        for newest in [old, last] {
+        for (newest, expected) in [(old, vec![failed]), (last, vec![old, with_tombstone, last])] {
             let objects = vec![
                 (old, list(&[])),
                 (with_tombstone, list(&[old])),
                 (failed, list(&[segment(3, 0)])),
                 (last, list(&[old, with_tombstone])),
             ];
-            let usable = judge_after_restore(newest, 4, objects).usable;
-            assert!(!usable.contains(&failed) || !usable.contains(&old), "{usable:?}");
+            assert_eq!(judge_after_restore(newest, 4, objects).usable, expected);
         }
     }
 

@@ -118,7 +118,7 @@ impl Pulser {
                 Ok(Response::MissesPulse(true)) => {
                     tracing::info!(
                         voter,
-                        "only the voter has seen the connection to it end: this node opens a new one"
+                        "a voter has lost its connection from this node, so this node opens a new one"
                     );
                     return;
                 }

@@ -287,7 +287,7 @@ impl Begun {
 /// Who has ended a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClosedBy {
-    /// It has closed or reset the connection, as the end of its process does.
+    /// The client has closed or reset it. That also happens when its process ends.
     Client,
     /// The broker, because of something the client did.
     Fault,
