@@ -30,14 +30,8 @@ def until_declined(leader: Node, topic: Topic, done: str) -> None:
     assert declined in leader.log, f"it has taken the copy, and the first key is {next(topic.messages()).key()!r}"
 
 
-def archive_and_purge(site: Site, topic: Topic, *ends: int) -> None:
-    """For a topic with NOT_YET_COMPACTED. A segment begins at each of `ends`. The last one has the only tombstone of key 0."""
-    for start, end in itertools.pairwise((0, *ends)):
-        topic.write(range(start, end), keys=1000)
-        topic.until_archived(end)
-    delete(topic, b"0")
-    # Compaction of records that are not uploaded yet would replace all objects.
-    topic.until_archived(ends[-1] + 1)
+def purge_first_key(site: Site, topic: Topic) -> None:
+    """For a topic with NOT_YET_COMPACTED, and a tombstone of key 0."""
     site.alter(topic, "min.compaction.lag.ms=0")
 
     def is_purged() -> bool:
@@ -46,6 +40,17 @@ def archive_and_purge(site: Site, topic: Topic, *ends: int) -> None:
         return not values_of(topic.messages(), b"0")
 
     eventually("the tombstone is gone", is_purged)
+
+
+def archive_and_purge(site: Site, topic: Topic, *ends: int) -> None:
+    """For a topic with NOT_YET_COMPACTED. A segment begins at each of `ends`. The last one has the only tombstone of key 0."""
+    for start, end in itertools.pairwise((0, *ends)):
+        topic.write(range(start, end), keys=1000)
+        topic.until_archived(end)
+    delete(topic, b"0")
+    # Compaction of records that are not uploaded yet would replace all objects.
+    topic.until_archived(ends[-1] + 1)
+    purge_first_key(site, topic)
     topic.until_archived(topic.offset(LATEST))
 
 

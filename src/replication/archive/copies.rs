@@ -111,7 +111,7 @@ impl<'a> Copies<'a> {
     pub fn leave_out_outdated_replicas(&mut self) -> Result<(), ArchiveError> {
         if OutdatedReplicaPolicy::of(&self.partition.config()) != OutdatedReplicaPolicy::Copy {
             let of_chain = purged_ends::get(&self.archiver.cluster.image(), self.partition.id());
-            self.purged_end = own_purged_end(self.partition)?.max(of_chain);
+            self.purged_end = self.partition.purged_end()?.max(of_chain);
         }
         Ok(())
     }
@@ -368,12 +368,6 @@ impl<'a> Copies<'a> {
         }
         Ok(found)
     }
-}
-
-/// Below this offset, the replica's log may lack tombstones. In a topic that was never compacted, gaps are from a repair.
-pub(super) fn own_purged_end(partition: &Partition) -> Result<i64, ArchiveError> {
-    let config = partition.config();
-    Ok(if config.cleanup_compact || config.was_compacted { partition.log().purged_end()? } else { 0 })
 }
 
 impl Trust {

@@ -135,6 +135,8 @@ pub(super) struct Search<'a> {
     pub bucket: &'a Bucket,
     pub id: TopicIdPartition,
     pub chain: Option<Chain>,
+    /// See [`super::rebuild::Rebuild::replaces_chain`].
+    pub replaces_chain: bool,
     /// That of the archive's next upload.
     pub number: u64,
     /// The archive's number after its last rebuild.
@@ -144,9 +146,9 @@ pub(super) struct Search<'a> {
     /// A person vouches for the objects that are left. Those that disagree with other copies still stay out.
     pub is_vouched_for: bool,
     pub was_compacted: bool,
-    /// The offset after the last tombstone that the leader's log has removed.
+    /// The offset after the last tombstone that the leader's evicted records lack.
     pub purged_end: i64,
-    pub evicted_to: EvictedTo,
+    pub evicted_to: Option<EvictedTo>,
 }
 
 impl Search<'_> {
@@ -159,7 +161,7 @@ impl Search<'_> {
         // Most orphans are repeated uploads of what the chain has. They matter only as evidence about the others.
         let uncovered = self.inventory.uncovered(self.offsets.clone());
         let is_wanted = |orphan: &Orphan| uncovered.iter().any(|offsets| overlaps(&orphan.segment, offsets));
-        if self.chain.is_some_and(|chain| chain.whole.is_none()) && !orphans.iter().any(is_wanted) {
+        if self.kept_chain().is_some() && !orphans.iter().any(is_wanted) {
             orphans.clear();
         }
         self.compare_with_own(&mut orphans, disks).await?;
@@ -186,15 +188,19 @@ impl Search<'_> {
         }
         found.usable.sort_by_key(|segment| Reverse((segment.number, segment.leader_epoch)));
 
-        if self.chain.is_some_and(|chain| chain.whole.is_some()) {
+        if self.replaces_chain {
             found.usable.extend(&self.inventory.intact);
         }
-        if self.chain.map_or(self.was_compacted, |chain| chain.whole.is_some()) && !self.is_vouched_for {
+        if (self.replaces_chain || (self.chain.is_none() && self.was_compacted)) && !self.is_vouched_for {
             self.refuse_outdated(&orphans, &mut found);
         } else if self.was_compacted && !self.is_vouched_for {
             self.refuse_other_uploads(&orphans, &holes, &mut found);
         }
         Ok(found)
+    }
+
+    fn kept_chain(&self) -> Option<Chain> {
+        self.chain.filter(|_| !self.replaces_chain)
     }
 
     /// Those of an ended chain, and those that an earlier rebuild may have replaced.
@@ -210,7 +216,7 @@ impl Search<'_> {
     /// may never have been in the chain. The garbage collector frees such a one only for segments with all its offsets.
     fn possible_duplicates(&self, orphans: &[Orphan], holes: &[Segment]) -> BTreeSet<u64> {
         let mut duplicates = BTreeSet::new();
-        let Some(chain) = self.chain.filter(|chain| chain.whole.is_none()) else { return duplicates };
+        let Some(chain) = self.kept_chain() else { return duplicates };
 
         // The highest number of the orphans that follow each one.
         let mut followed_in = BTreeMap::<u64, u64>::new();
@@ -246,13 +252,13 @@ impl Search<'_> {
     }
 
     async fn holes(&self) -> Result<Vec<Segment>, ArchiveError> {
-        let Some(chain) = self.chain.filter(|chain| chain.whole.is_none()) else { return Ok(Vec::new()) };
+        let Some(chain) = self.kept_chain() else { return Ok(Vec::new()) };
         let segments = self.bucket.reachable_segments(self.id, &chain.newest, self.offsets.start).await?;
         Ok(segments.into_iter().filter(Segment::is_hole).collect())
     }
 
     fn awaited(&self, holes: &[Segment]) -> Vec<Segment> {
-        if self.chain.is_none_or(|chain| chain.whole.is_some()) {
+        if self.kept_chain().is_none() {
             return Vec::new();
         }
         holes.iter().filter(|hole| hole.random != NOT_RESERVED).chain(&self.inventory.lost).copied().collect()

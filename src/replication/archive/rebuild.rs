@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tracing::{debug, warn};
 
 use super::builder::{BLOCK_BYTES, Builder, Built, random_name};
-use super::copies::{Copies, Found, own_purged_end};
+use super::copies::{Copies, Found};
 use super::orphans::{
     NEAREST_ANCESTORS, NOT_RESERVED, Orphans, Search, has_same_contents, may_stand_in, note_original,
 };
@@ -35,6 +35,8 @@ pub(super) struct Rebuild<'a> {
     pub leader_epoch: LeaderEpoch,
     /// As it was before the rebuild. Only its number follows the commits.
     pub archive: Archive,
+    /// Whether the old chain may have values whose tombstones are gone. Then its segments count only as orphans do.
+    pub replaces_chain: bool,
     /// What the new chain must cover.
     pub offsets: Range<i64>,
     pub copies: Copies<'a>,
@@ -77,8 +79,7 @@ impl Rebuild<'_> {
         let lost = inventory.lost.iter().map(|segment| Entry::lost(*segment));
         let mut named: Vec<Entry> = inventory.intact.iter().copied().map(Entry::intact).chain(lost).collect();
         named.sort_by_key(|entry| entry.segment.base_offset);
-        if self.replaces_whole_chain() {
-            // The log was uploaded anew before it evicted. That upload may lack the tombstones of this chain's records.
+        if self.replaces_chain {
             named.clear();
         }
         let kept_segments = named.iter().filter(|entry| !entry.is_lost).count();
@@ -92,10 +93,19 @@ impl Rebuild<'_> {
                 entries.push(entry);
             }
         }
-        self.fill_unnamed(&mut entries, self.offsets.end, &orphans).await?;
+        let objects_end = self.objects_end();
+        self.fill_unnamed(&mut entries, objects_end, &orphans).await?;
+        self.fill_unnamed(&mut entries, self.offsets.end, &Orphans::default()).await?;
 
         let recovered_segments = entries.iter().filter(|entry| !entry.is_lost).count() - kept_segments;
         let holes: Vec<_> = entries.iter().filter(|entry| entry.is_lost).map(|entry| entry.segment.offsets()).collect();
+        if let Some(hole) = holes.iter().find(|hole| hole.end > objects_end) {
+            // The old chain may have the only intact copy.
+            return Err(ArchiveError::Waits(format!(
+                "the log must replace its archive, but cannot read offset {}",
+                hole.start
+            )));
+        }
         if recovered_segments > 0 || !self.old_chain_works().await? {
             for entry in &mut entries {
                 entry.needs_copy = self.needs_copy(entry, &orphans);
@@ -142,8 +152,14 @@ impl Rebuild<'_> {
         Ok(())
     }
 
-    fn replaces_whole_chain(&self) -> bool {
-        self.archive.chain.is_some_and(|chain| chain.whole.is_some())
+    fn replaces_tiered_chain(&self) -> bool {
+        self.replaces_chain && self.archive.tiered().is_some()
+    }
+
+    /// Objects count only below this offset. Those of an outdated chain may have deleted keys, and the disk has none.
+    fn objects_end(&self) -> i64 {
+        let local_start = self.partition.log().start_offset();
+        if self.replaces_tiered_chain() { self.offsets.end.min(local_start) } else { self.offsets.end }
     }
 
     fn next_offset(&self, entries: &[Entry]) -> i64 {
@@ -164,19 +180,22 @@ impl Rebuild<'_> {
         let id = self.partition.id();
         let offsets = self.offsets.clone();
         let config = self.partition.config();
-        let purged_end = self.partition.log().purged_end()?;
+        let log = self.partition.log();
+        let purged_end = self.partition.purged_end()?;
+        let has_gaps = purged_end > 0 || log.purged_end()? > 0;
         let search = Search {
             bucket: self.bucket,
             id,
             chain: self.archive.chain,
+            replaces_chain: self.replaces_chain,
             number: self.archive.number,
             rebuilt_number: rebuilt_numbers::get(&self.archiver.cluster.image(), id),
             inventory,
             offsets,
             is_vouched_for: is_vouched_for(self.archiver, self.partition),
-            was_compacted: config.cleanup_compact || config.was_compacted || purged_end > 0,
-            purged_end,
-            evicted_to: self.partition.log().evicted_to()?,
+            was_compacted: config.cleanup_compact || config.was_compacted || has_gaps,
+            purged_end: purged_end.min(log.start_offset()),
+            evicted_to: log.evicted_to()?,
         };
         let mut orphans = Box::pin(search.run(&mut self.copies)).await?;
 
@@ -229,7 +248,7 @@ impl Rebuild<'_> {
             self.copies.set_objects(holding.copied().collect());
 
             let mut fitting = self.copies.objects().to_vec();
-            if self.archive.tiered().is_none() {
+            if self.archive.chain.is_none() || self.replaces_chain {
                 // Older uploads may be of a whole log, with values that compaction has deleted since.
                 fitting.truncate(1);
             }
@@ -369,8 +388,14 @@ impl Rebuild<'_> {
         // The garbage collector deletes all objects below the first number, and the one for a hole may have any number.
         let numbers = segments.iter().map(|segment| if segment.is_hole() { 0 } else { segment.number });
         let lowest_number = numbers.fold(newest.number, u64::min);
+        let old_number = self.archive.chain.map(|chain| chain.first_number);
+        // Readers' caches and menders tell chains apart by that number.
+        let first_number = match old_number {
+            Some(old_number) if self.replaces_tiered_chain() => old_number.max(lowest_number),
+            _ => old_number.unwrap_or(lowest_number),
+        };
         let chain = Chain {
-            first_number: self.archive.chain.map_or(lowest_number, |chain| chain.first_number),
+            first_number,
             oldest,
             newest: Link { segment: newest, previous: earlier.last().copied() },
             end_epoch: same_end.map_or(self.copies.epochs.epoch_at(newest.end_offset - 1), |chain| chain.end_epoch),
@@ -379,7 +404,7 @@ impl Rebuild<'_> {
             whole: None,
         };
         let highest_number = segments.iter().map(|segment| segment.number).fold(0, u64::max);
-        let purged_end = own_purged_end(self.partition)?;
+        let purged_end = self.partition.purged_end()?;
         let request = ArchiveRequest {
             id: self.partition.id(),
             leader_epoch: self.leader_epoch,

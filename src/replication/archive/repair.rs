@@ -84,11 +84,16 @@ pub(super) async fn audit(
     let bucket = &archiver.replicas.archiving().bucket()?.retrying();
     let archive = &*partition.archive().unwrap_or_default();
     let suspects = partition.suspects();
-    let needs_new_chain = lacks_tiered_chain(partition);
+    // A replica that does not lead yet may have compacted another history.
+    let is_outdated = partition.check_leader(leader_epoch).is_ok() && partition.is_chain_outdated(archive)?;
+    let needs_new_chain = is_outdated || lacks_tiered_chain(partition);
     let is_whole = !needs_new_chain && archive.chain.map_or(partition.stays_whole(), |chain| chain.whole.is_some());
     let mut offsets = partition.start_offset()..archive.end_offset();
     if !is_whole && partition.is_tiered() {
         offsets.end = offsets.end.max(partition.log().start_offset());
+    }
+    if is_outdated {
+        offsets.end = end_of_replacement(partition, offsets.end)?;
     }
 
     let inventory = verified_inventory(bucket, partition, archive, offsets.start).await?;
@@ -102,7 +107,10 @@ pub(super) async fn audit(
         } else {
             let copies = Copies::new(archiver, partition, epochs);
             let archive = archive.clone();
-            Rebuild { archiver, bucket, partition, leader_epoch, archive, offsets, copies }.run(&inventory).await?
+            let replaces_chain = is_outdated || archive.chain.is_some_and(|chain| chain.whole.is_some());
+            let rebuild =
+                Rebuild { archiver, bucket, partition, leader_epoch, archive, replaces_chain, offsets, copies };
+            rebuild.run(&inventory).await?
         };
     }
 
@@ -113,6 +121,18 @@ pub(super) async fn audit(
     }
     archiver.replicas.archiving().to_evict.add(partition.id());
     Ok(holes)
+}
+
+/// How far the chain must reach that replaces an outdated one. Fails until the disk can give its part.
+fn end_of_replacement(partition: &Partition, least_end: i64) -> Result<i64, ArchiveError> {
+    let end_offset = partition.purged_end()?.max(least_end);
+    let needs_disk = end_offset > partition.log().start_offset();
+    if needs_disk && (!partition.is_mended() || partition.last_stable_offset() < end_offset) {
+        return Err(ArchiveError::Waits(
+            "the archive may have deleted keys, and the log cannot replace it yet".to_owned(),
+        ));
+    }
+    Ok(end_offset)
 }
 
 /// A list does not show damage, so suspect segments are downloaded.

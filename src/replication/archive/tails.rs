@@ -12,7 +12,7 @@ use tracing::info;
 use super::upload::{Extent, Paces, Upload};
 use super::{ArchiveError, Archiver, catching_panics};
 use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
-use crate::cluster::metadata::archive::Archive;
+use crate::cluster::metadata::archive::{Archive, REBUILDS_SINCE};
 use crate::config::TopicConfig;
 use crate::config::topic::RemoteStorage;
 use crate::log::{LogError, PartitionLog};
@@ -286,6 +286,11 @@ impl Tail {
             archiver.cluster.change_archive(ArchiveRequest { id, leader_epoch, start_offset: 0, change }).await?;
         }
         let (log, archive) = (partition.log(), partition.archive().unwrap_or_default());
+        if archiver.cluster.image().format_version() >= REBUILDS_SINCE && partition.is_chain_outdated(&archive)? {
+            partition.suspect(archive.end_offset() - 1);
+            return Err(ArchiveError::Waits("the archive may have deleted keys, and must be rebuilt first".to_owned()));
+        }
+
         let mut bytes = 0;
         // A replica with a gap would upload it. One that has just begun to lead does not know yet what is stable.
         let is_complete = partition.is_mended() && partition.unarchived_gap().is_empty() && !log.is_truncating();

@@ -133,7 +133,8 @@ async fn backfill(archiver: &Archiver, partition: &Partition, start_offset: i64)
 
     let mut copies = Copies::new(archiver, partition, log.epochs()?);
     copies.leave_out_outdated_replicas()?;
-    let chain = partition.archive().and_then(|archive| archive.tiered().copied());
+    let archive = partition.archive().unwrap_or_default();
+    let chain = if partition.is_chain_outdated(&archive)? { None } else { archive.tiered() };
     if let Some((bucket, chain)) = archiver.replicas.bucket().zip(chain) {
         // Without the bucket, the other replicas may be enough.
         let inventory = bucket.inventory(log.id(), Some(chain.newest), start_offset).await.unwrap_or_default();

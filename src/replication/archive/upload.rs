@@ -7,7 +7,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::builder::{BLOCK_BYTES, Builder, Built};
-use super::copies::own_purged_end;
 use super::{ArchiveError, Archiver};
 use crate::bucket::segment::{Footer, Segment};
 use crate::bucket::{Bucket, BucketError};
@@ -44,7 +43,7 @@ pub(super) struct Upload<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Extent {
-    /// At most so many segments from the tail.
+    /// At most so many segments from the tail, unless its compacted part is longer.
     Tail(u64),
     /// The whole log, in place of the archive.
     Rewrite,
@@ -120,7 +119,7 @@ impl Upload<'_> {
 
     fn commit_of(&self, chain: Box<Chain>) -> Result<ArchiveChange, ArchiveError> {
         if chain.whole.is_none() && self.archiver.cluster.image().format_version() >= REBUILDS_SINCE {
-            let purged_end = own_purged_end(self.partition)?;
+            let purged_end = self.partition.purged_end()?;
             if purged_end > chain.oldest.base_offset {
                 return Ok(ArchiveChange::CommitCompacted { chain, purged_end });
             }
@@ -150,10 +149,13 @@ impl Upload<'_> {
             Extent::Tail(most) if followed.is_some() || chain.whole.is_none() => most,
             _ => u64::MAX,
         };
+        // A chain that ended within the compacted part would look outdated.
+        let begins_compacted = followed.is_none() && self.partition.has_compacted_part()?;
+        let least_end = if begins_compacted { log.clean_end()?.max(log.purged_end()?) } else { 0 };
         let new_progress = || Arc::new(Progress { began: Instant::now(), has_objects: AtomicBool::new(false) });
-        let progress = (most == u64::MAX).then(new_progress);
+        let progress = (most == u64::MAX || begins_compacted).then(new_progress);
         let (mut puts, mut count) = (Puts::new(), 0);
-        while count < most && builder.end_offset() < self.stable_offset {
+        while (count < most || builder.end_offset() < least_end) && builder.end_offset() < self.stable_offset {
             let expected_bytes = self.segment_bytes.min(log.size_bytes()) as usize + BLOCK_BYTES;
             let mut memory = self.bucket.upload_memory.reserve(expected_bytes).await;
             while let Some(put) = puts.try_join_next() {

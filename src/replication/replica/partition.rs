@@ -17,6 +17,7 @@ mod lagging;
 mod lease;
 mod listeners;
 mod lost_tail;
+mod outdated_chain;
 mod recovery;
 mod replication;
 mod retention;

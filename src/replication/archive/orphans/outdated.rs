@@ -52,7 +52,7 @@ impl Search<'_> {
     /// values whose tombstones that upload lacks.
     pub(super) fn refuse_outdated(&self, orphans: &[Orphan], found: &mut Orphans) {
         // The end of a topic's compaction begins a leader epoch. So these are of an earlier attempt that has failed.
-        let EvictedTo { number: last_number, leader_epoch: last_epoch } = self.evicted_to;
+        let EvictedTo { number: last_number, leader_epoch: last_epoch, .. } = self.evicted_to.unwrap_or_default();
         let has_failed = |one: &mut Segment| one.number == last_number && one.leader_epoch < last_epoch;
         found.refused.extend(found.usable.extract_if(.., has_failed));
         let Some(latest) = Upload::latest(orphans, &found.usable) else { return };
@@ -69,7 +69,8 @@ impl Search<'_> {
         }
 
         // A rebuild after an earlier restore may have given some of its objects lower numbers.
-        let is_last_upload = latest.members.iter().any(|orphan| orphan.lowest_number >= last_number);
+        let has_last_number = latest.members.iter().any(|orphan| orphan.lowest_number >= last_number);
+        let is_last_upload = has_last_number && (self.evicted_to.is_some() || self.purged_end <= self.offsets.start);
         if old_chain.is_some() || !is_last_upload {
             let clean_end = old_chain.and_then(|chain| chain.whole).map_or(0, |whole| whole.clean_end);
             self.refuse_without_tombstones(clean_end, found);
@@ -83,7 +84,7 @@ impl Search<'_> {
         }
     }
 
-    /// All of the last upload is lost. An earlier one counts only as far as it has the tombstones that the log has
+    /// All of the last upload may be lost. An earlier one counts only as far as it has the tombstones that the log has
     /// removed. Those below `clean_end` were applied before that upload.
     fn refuse_without_tombstones(&self, clean_end: i64, found: &mut Orphans) {
         if found.usable.iter().all(|segment| segment.end_offset < self.purged_end) {
@@ -178,6 +179,7 @@ mod tests {
             bucket: &bucket,
             id: ID,
             chain,
+            replaces_chain: chain.is_some_and(|chain| chain.whole.is_some()),
             number: 9,
             rebuilt_number: 0,
             inventory: &Inventory::default(),
@@ -185,7 +187,7 @@ mod tests {
             is_vouched_for: false,
             was_compacted: true,
             purged_end: 0,
-            evicted_to: EvictedTo::default(),
+            evicted_to: None,
         };
 
         let describe = |(segment, earlier): (Segment, Earlier)| {
@@ -244,7 +246,7 @@ mod tests {
         let chain = Chain { first_number: 1, oldest: segment(1, 0), newest, whole, ..Chain::default() };
         judge(Some(chain), objects, |search, all, found| {
             let offsets = search.offsets.clone();
-            let evicted_to = EvictedTo { number, leader_epoch: 1 };
+            let evicted_to = Some(EvictedTo { number, leader_epoch: 1, purged_end: 2 });
             Search { purged_end: 2, evicted_to, offsets, ..*search }.refuse_outdated(all, found);
         })
     }
@@ -311,6 +313,20 @@ mod tests {
         assert_eq!(usable(2, vec![(first, list(&[]))]), [first], "only the end of the last upload is lost");
         assert_eq!(usable(3, vec![(first, list(&[]))]), []);
         assert_eq!(usable(3, vec![(first, list(&[])), (second, list(&[first]))]), [first, second]);
+    }
+
+    #[test]
+    fn a_log_that_has_not_noted_its_last_upload_takes_only_one_with_the_removed_tombstones() {
+        let [first, second] = [0, 1].map(|offset| segment(2, offset));
+        let usable = |objects| {
+            let found = judge(None, objects, |search, all, found| {
+                Search { purged_end: 2, offsets: search.offsets.clone(), ..*search }.refuse_outdated(all, found);
+            });
+            found.usable
+        };
+
+        assert_eq!(usable(vec![(first, list(&[]))]), []);
+        assert_eq!(usable(vec![(first, list(&[])), (second, list(&[first]))]), [first, second]);
     }
 
     #[test]

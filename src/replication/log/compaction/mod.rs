@@ -55,6 +55,12 @@ impl PartitionLog {
         offset.map_err(|_| LogError::DamagedState { id: self.id(), what: "the end of the removed tombstones" })
     }
 
+    /// Whether this replica has compacted the log, even if that part is evicted. Blocks for an index read.
+    pub fn has_clean_end(&self) -> Result<bool, LogError> {
+        let place = self.place();
+        Ok(place.store.state(place.local_id, StateKind::Partition)?.iter().any(|(key, _)| key == CLEAN_END))
+    }
+
     /// [`clean_end_row`], and what keeps [`Self::purged_end`] as it is. Blocks for an index read.
     pub(super) fn clean_end_rows(&self, offset: Option<i64>) -> Result<Vec<StateRow>, LogError> {
         let place = self.place();

@@ -29,16 +29,27 @@ pub struct History {
 }
 
 /// The upload to which a log has evicted its compacted part, by the name of its first commit. Metadata from a backup do
-/// not know that earlier uploads are outdated. Zero if this replica has evicted no such part.
-#[derive(Clone, Copy, Debug, Default)]
+/// not know that earlier uploads are outdated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EvictedTo {
     pub number: u64,
     pub leader_epoch: LeaderEpoch,
+    /// The upload may lack tombstones below this offset.
+    pub purged_end: i64,
 }
 
 impl EvictedTo {
+    fn encode(self) -> Bytes {
+        [&self.number.to_be_bytes()[..], &self.leader_epoch.to_be_bytes(), &self.purged_end.to_be_bytes()]
+            .concat()
+            .into()
+    }
+
     fn parse(mut value: &[u8]) -> Option<Self> {
-        Some(Self { number: value.try_get_u64().ok()?, leader_epoch: value.try_get_i32().ok()? })
+        let number = value.try_get_u64().ok()?;
+        let leader_epoch = value.try_get_i32().ok()?;
+        let purged_end = value.try_get_i64().ok()?;
+        Some(Self { number, leader_epoch, purged_end })
     }
 }
 
@@ -101,20 +112,19 @@ impl PartitionLog {
     }
 
     pub fn set_evicted_to(&self, upload: EvictedTo) -> Result<(), StoreError> {
-        let value = [&upload.number.to_be_bytes()[..], &upload.leader_epoch.to_be_bytes()].concat();
         let row =
-            StateRow { kind: StateKind::Partition, key: Bytes::from_static(EVICTED_TO), value: Some(value.into()) };
+            StateRow { kind: StateKind::Partition, key: Bytes::from_static(EVICTED_TO), value: Some(upload.encode()) };
         let mut state = self.state.lock();
         let write = Write::State { local_id: self.place.load().local_id, state: vec![row] };
         self.write(&mut state, write, Durability::Written, Box::new(|_| {}))
     }
 
-    /// Blocks.
-    pub fn evicted_to(&self) -> Result<EvictedTo, LogError> {
+    /// `None` if this log has evicted no compacted part, or has done that under 0.2.0. Blocks.
+    pub fn evicted_to(&self) -> Result<Option<EvictedTo>, LogError> {
         let place = self.place();
         let rows = place.store.state_from(place.local_id, StateKind::Partition, EVICTED_TO, 1)?;
         let row = rows.iter().find(|(key, _)| key == EVICTED_TO);
-        Ok(row.and_then(|(_, value)| EvictedTo::parse(value)).unwrap_or_default())
+        Ok(row.and_then(|(_, value)| EvictedTo::parse(value)))
     }
 
     /// The partition's log start has moved to `offset`, which is at most the local start.

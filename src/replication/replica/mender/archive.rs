@@ -94,7 +94,10 @@ async fn copy(
     }
     let Some(chain) = chain.filter(|chain| patch.offsets.start < chain.end_offset()) else { return Ok(None) };
     // Uploads were disabled, or an older version has compacted the log. The archive may have keys whose tombstones are gone.
-    let is_outdated = chain.whole.is_some() && partition.log().purged_end()? > chain.end_offset();
+    let is_outdated = match chain.whole {
+        Some(_) => partition.log().purged_end()? > chain.end_offset(),
+        None => partition.is_chain_outdated(&partition.archive().unwrap_or_default())?,
+    };
     if is_outdated && !takes_any_values(partition) {
         return Ok(decline(partition, patch));
     }

@@ -44,12 +44,16 @@ impl ArchiveState {
 
 pub(super) struct Known {
     pub archive: Arc<Archive>,
+    /// As [`crate::cluster::metadata::purged_ends`] has it.
+    pub purged_end: i64,
+    /// Whether the evicted records must not be read from this chain. See [`Partition::is_chain_outdated`].
+    is_outdated: bool,
     pub archiving: Arc<Archiving>,
 }
 
 impl Partition {
     /// Applies the archive from the image, before the leadership from the same image.
-    pub(in crate::replica) fn set_archive(&self, archive: &Arc<Archive>, archiving: &Arc<Archiving>) {
+    pub(in crate::replica) fn set_archive(&self, archive: &Arc<Archive>, purged_end: i64, archiving: &Arc<Archiving>) {
         self.log.set_tiered_from(archive.tiered().map(|_| archive.start_offset));
         let local_start = self.log.start_offset();
         let starts_within = archive.start_offset < local_start && local_start <= archive.end_offset();
@@ -61,7 +65,9 @@ impl Partition {
             debug!(partition = %self.id(), %error, "cannot store which records have left the disk");
         }
 
-        let known = Known { archive: Arc::clone(archive), archiving: Arc::clone(archiving) };
+        // Only metadata from a backup get as far as the index read.
+        let is_outdated = local_start > archive.end_offset() && self.is_chain_outdated(archive).unwrap_or(true);
+        let known = Known { archive: Arc::clone(archive), purged_end, is_outdated, archiving: Arc::clone(archiving) };
         self.archive.known.store(Some(Arc::new(known)));
         self.archive.is_known.store(true, Ordering::Release);
     }
@@ -216,6 +222,9 @@ impl Partition {
         let offsets = known.archive.start_offset..local_start.min(chain.end_offset());
         if offsets.is_empty() || chain.max_timestamp_ms < from_ms {
             return Ok(None);
+        }
+        if known.is_outdated {
+            return Err(not_located(offsets.start));
         }
         let source = Source { id: self.id(), first_number: chain.first_number, newest: chain.newest };
         Ok(Some(ArchivedLog { bucket: Arc::clone(known.archiving.bucket()?), source, offsets }))

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
-use tracing::{debug, warn};
+use tracing::warn;
 
 use super::Partition;
 use crate::bucket::inventory::unless_lost;
@@ -21,7 +21,6 @@ use crate::bucket::{Bucket, BucketError};
 use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::log::LogError;
 use crate::log::epochs::Epochs;
-use crate::log::partition_log::EvictedTo;
 use crate::log::removal::Reason;
 use crate::store::Retention;
 
@@ -198,7 +197,7 @@ impl Partition {
 
     /// These offsets are evicted together or not at all. The archive may come from a replica that had compacted less. A
     /// reader would get old values from there, and then miss their tombstones on this disk.
-    fn purged_offsets(&self) -> Result<Range<i64>, LogError> {
+    pub(super) fn purged_offsets(&self) -> Result<Range<i64>, LogError> {
         let end_offset = if self.has_compacted_part()? { self.log.purged_end()? } else { 0 };
         Ok(self.start_offset().max(self.log.start_offset())..end_offset)
     }
@@ -245,15 +244,8 @@ impl Partition {
 
     /// Returns the new local start.
     async fn drop_from_disk(&self, end_offset: i64, reason: Reason) -> Result<i64, LogError> {
-        let purged = self.purged_offsets()?;
-        let chain = self.archive().and_then(|archive| archive.tiered().copied());
-        if let Some(Chain { first_number, oldest, .. }) = chain.filter(|_| purged.start < purged.end.min(end_offset)) {
-            // Retention may have deleted the first commit.
-            let leader_epoch = if oldest.number == first_number { oldest.leader_epoch } else { 0 };
-            if let Err(error) = self.log.set_evicted_to(EvictedTo { number: first_number, leader_epoch }) {
-                // A full disk needs the eviction more.
-                debug!(partition = %self.id(), %error, "cannot store which upload has the compacted records");
-            }
+        if end_offset > self.log.start_offset() {
+            self.note_upload()?;
         }
         self.log.advance_start_offset(end_offset, reason).await
     }

@@ -136,6 +136,9 @@ impl Partition {
     ) -> Result<(), ReplicaError> {
         let queued = {
             let _unchanged = self.check_follower(leader_epoch)?;
+            if reason.is_local() {
+                self.note_upload()?;
+            }
             self.log.start_over_with(offset, history, reason)
         };
         queued.await?;

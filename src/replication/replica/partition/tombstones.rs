@@ -46,7 +46,7 @@ impl Partition {
     }
 
     /// Whether this replica has compacted a part of the log, or has copied a part that another one had compacted.
-    pub(in crate::replica) fn has_compacted_part(&self) -> Result<bool, LogError> {
+    pub(crate) fn has_compacted_part(&self) -> Result<bool, LogError> {
         let start_offset = self.log.start_offset();
         let has_copied = self.config.load().was_compacted && self.log.purged_end()? > start_offset;
         Ok(has_copied || self.log.clean_end()? > start_offset)

@@ -1,0 +1,149 @@
+"""The archive has a deleted key, and the leader has removed its tombstone before the archive got it."""
+
+import contextlib
+import shutil
+
+from kit import LATEST, MIB, Site, Topic, ottla, same
+from nodes import Node, eventually
+from runner import Schedule
+from stores import FolderStore
+from test_compacted import COMPACTED, EAGER, delete, values_of
+from test_outdated_copies import NOT_YET_COMPACTED, purge_first_key
+from test_replicas import until_in_sync
+from test_restored_policy import TIERED, delete_first_key, objects_of, stop_and_restore_controller, tier
+from test_two_histories import record_at, stays_unreadable
+
+# More than two segments.
+RECORDS = 250
+
+
+def check_only_first_key_is_gone(topic: Topic) -> None:
+    eventually("the records are readable", lambda: topic.fetch_error(0) == 0, 60)
+    same(values_of(topic.messages(), b"0"), [])
+    same([number for number in topic.read() if number < RECORDS], list(range(1, RECORDS)))
+
+
+def write_and_evict(site: Site, topic: Topic) -> None:
+    topic.write([998], topic.producer(), keys=1000)
+    tier(site, topic)
+
+
+def hand_over(site: Site, topic: Topic, leader: Node, follower: Node) -> None:
+    site.reassign(topic, [leader.node_id, follower.node_id])
+
+    def leads() -> bool:
+        site.tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", check=False)
+        return topic.described()["Partitions"][0]["LeaderId"] == leader.node_id
+
+    eventually(f"node {leader.node_id} leads", leads)
+
+
+@Schedule(seconds=15)
+def test_a_leader_does_not_continue_the_upload_of_a_replica_that_has_compacted_less(folder: FolderStore) -> None:
+    with Site(folder, outside=1) as site:
+        compacted, restored = site.nodes.values()
+        config = NOT_YET_COMPACTED | {"remote.storage.enable": "false", "segment.bytes": MIB}
+        topic = site.create("table", config, replicas="1:2")
+        topic.write(range(RECORDS), keys=1000)
+        delete(topic, b"0")
+        same(restored.stop(), 0)
+        backup = shutil.copytree(restored.folder / "data", site.folder / "backup")
+        site.restart(restored)
+        purge_first_key(site, topic)
+
+        # Only full segments are due, so the tombstone stays in the tail.
+        site.alter(topic, "cleanup.policy=delete,segment.ms=86400000")
+        same(restored.stop(), 0)
+        restored.empty()
+        backup.rename(restored.folder / "data")
+        site.restart(restored)
+        until_in_sync(topic, {1, 2})
+        hand_over(site, topic, restored, compacted)
+        site.alter(topic, "remote.storage.enable=true")
+        topic.until_archived(200)
+        hand_over(site, topic, compacted, restored)
+
+        write_and_evict(site, topic)
+        check_only_first_key_is_gone(topic)
+
+
+@Schedule(seconds=25)
+def test_a_restored_chain_from_before_a_compaction_is_replaced(folder: FolderStore) -> None:
+    with Site(folder, outside=1) as site:
+        controller, broker = site.nodes.values()
+        names = ("on-disk", "evicted", "trimmed")
+        topics = on_disk, evicted, trimmed = [site.create(name, EAGER | {"segment.bytes": MIB}, replicas="2") for name in names]
+        trimmed.write([RECORDS], keys=1000)
+        for topic in topics:
+            topic.write(range(RECORDS), keys=1000)
+            topic.until_archived(RECORDS)
+        ottla("store", "backup", site.folder / "backup", "--config", controller.write_properties())
+        old_chains = {key: content for topic in topics for key, content in objects_of(folder, topic).items()}
+
+        for topic in topics:
+            site.alter(topic, "cleanup.policy=compact")
+            delete_first_key(topic)
+        tier(site, evicted)
+        site.alter(trimmed, "cleanup.policy=[compact,delete],retention.ms=-1")
+        site.delete_records(trimmed, 1)
+
+        stop_and_restore_controller(site)
+        for key, content in old_chains.items():
+            folder.put(key, content)
+        site.restart(controller)
+        site.alter(evicted, TIERED)
+        # As the broker advises, to accept the old retention.
+        (broker.folder / "data/history/retention.json").unlink(missing_ok=True)
+        site.restart(broker)
+        on_disk.until_archived(RECORDS)
+        assert evicted.fetch_error(0) != 0, "a consumer gets the deleted key, and no tombstone will follow"
+
+        site.bucket("claim", "--yes")
+        for topic in topics:
+            write_and_evict(site, topic)
+            check_only_first_key_is_gone(topic)
+
+
+@Schedule(seconds=30)
+def test_a_replica_that_has_started_over_knows_which_upload_is_outdated(folder: FolderStore) -> None:
+    with Site(folder, outside=2) as site:
+        controller, uploader, started_over = site.nodes.values()
+        topic = site.create("table", COMPACTED | {"segment.bytes": MIB}, replicas="2:3")
+        topic.write(range(RECORDS), keys=1000)
+        topic.until_archived(RECORDS)
+        ottla("store", "backup", site.folder / "backup", "--config", controller.write_properties())
+        old_chain = objects_of(folder, topic)
+        delete_first_key(topic)
+
+        same(started_over.stop(), 0)
+        started_over.empty()
+        write_and_evict(site, topic)
+        site.restart(started_over)
+        until_in_sync(topic, {2, 3})
+        assert "copying only those after them" in started_over.log
+        topic.write([997], keys=1000)
+        topic.until_archived(topic.offset(LATEST))
+
+        for node in (uploader, started_over):
+            same(node.stop(), 0)
+        controller.kill()
+        controller.empty()
+        (site.folder / "backup").rename(controller.folder / "data")
+        for key in topic.segments(folder):
+            with contextlib.suppress(FileNotFoundError):
+                folder.delete(key)
+        for key, content in old_chain.items():
+            folder.put(key, content)
+
+        site.restart(controller)
+        site.alter(topic, TIERED)
+        for node in (uploader, started_over):
+            node.start()
+        site.until_ready()
+        until_in_sync(topic, {2, 3})
+        hand_over(site, topic, started_over, uploader)
+        site.bucket("claim", "--yes")
+
+        stays_unreadable(site, topic, 0)
+        site.alter(topic, "ottla.outdated.replica.policy=copy")
+        eventually("the old upload is readable", lambda: record_at(topic, 0) == 0)
