@@ -1,6 +1,10 @@
 """A broker is cut off from the cluster, and others take over. Clients still reach it, and must get no answer that is outdated."""
 
 import contextlib
+import ctypes
+import errno
+import os
+import socket
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -25,6 +29,7 @@ SETTINGS = {"offsets.topic.replication.factor": 2, "transaction.state.log.replic
 LONG_SESSIONS = {"broker.session.timeout.ms": 120_000}
 DROP = ("DROP",)
 RESET = ("REJECT", "--reject-with", "tcp-reset")
+PIDFD_GETFD = 438
 
 
 def leaders(node: Node) -> set[int]:
@@ -44,15 +49,34 @@ def led_by_node_2(sessions: dict[str, int]) -> Iterator[Cluster]:
         yield cluster
 
 
+def close_connections(node: Node, other: Node) -> None:
+    """Ends them in order, as a proxy does. The node keeps running."""
+    system_call = ctypes.CDLL(None, use_errno=True).syscall
+    process = os.pidfd_open(node.process.pid)
+    for name in os.listdir(f"/proc/{node.process.pid}/fd"):
+        # The descriptor may be closed meanwhile, or be no connected socket.
+        with contextlib.suppress(OSError):
+            if not os.readlink(f"/proc/{node.process.pid}/fd/{name}").startswith("socket:"):
+                continue
+            copy = system_call(PIDFD_GETFD, process, int(name), 0)
+            if copy < 0:
+                assert ctypes.get_errno() == errno.EBADF, os.strerror(ctypes.get_errno())
+                continue
+            with socket.socket(fileno=copy) as connection:
+                if connection.getpeername()[:1] == (other.host,):
+                    connection.shutdown(socket.SHUT_RDWR)
+    os.close(process)
+
+
 def depose(cluster: Cluster, target: tuple[str, ...] = DROP) -> None:
     quorum, old, new = cluster.nodes.values()
     for node, other in ((old, quorum), (old, new), (quorum, old), (new, old)):
-        # Without the resets themselves, so that both sides see their connections end.
-        packets = ("-s", other.host, "-p", "tcp", "--tcp-flags", "RST", "NONE")
+        # These flags pass, so that both sides see their connections end.
+        packets = ("-s", other.host, "-p", "tcp", "--tcp-flags", "RST,FIN" if target == RESET else "RST", "NONE")
         run(*node.within, "iptables", "--wait", "-A", "INPUT", *packets, "-j", *target)
     if target == RESET:
         # A quiet connection would not notice.
-        run(*old.within, "ss", "--kill", "dst", quorum.host)
+        close_connections(old, quorum)
     until("node 3 leads", lambda: leaders(new) == {3}, 30)
 
 
@@ -118,7 +142,7 @@ def test_a_deposed_broker_sends_clients_on() -> None:
 
 
 def test_a_deposed_broker_sends_clients_on_before_its_lease_is_over() -> None:
-    """The controller takes a broker whose connections are reset for dead at once."""
+    """The controller takes a broker whose connections are closed for dead at once."""
     with led_by_node_2(LONG_SESSIONS) as cluster:
         clients_are_sent_on(cluster, RESET)
 

@@ -1,5 +1,6 @@
 """A voter loses its connections to brokers that still run. It must neither take them for dead, nor miss their death later."""
 
+import pathlib
 import time
 
 from deposed import LONG_SESSIONS
@@ -9,6 +10,7 @@ from runner import Schedule
 
 FENCED = "broker fenced"
 REOPENED = "this node opens a new one"
+TLS_FIXTURES = pathlib.Path(__file__).resolve().parents[2] / "src/base/security/tls/fixtures"
 
 
 def brokers(node: Node) -> set[int]:
@@ -66,6 +68,40 @@ def test_a_broker_stays_when_a_voter_gives_up_its_connections() -> None:
         stay_in_the_cluster(controller, {1, 2})
         assert FENCED not in controller.log
 
+        broker.kill()
+        until("the killed broker has left", lambda: brokers(controller) == {1}, 30)
+
+
+@Schedule(seconds=10)
+def test_a_broker_stays_when_a_firewall_resets_only_the_side_of_the_voter() -> None:
+    with Cluster(voters=1, outside=1, settings=LONG_SESSIONS, has_network=True) as cluster:
+        controller, broker = cluster.nodes.values()
+        # The broker must not notice it, or it opens a new pulse at once.
+        pause(broker)
+        forget_connections(broker, [controller])
+        stay_in_the_cluster(controller, {1, 2})
+        resume(broker)
+        stay_in_the_cluster(controller, {1, 2})
+        assert FENCED not in controller.log
+
+        broker.kill()
+        until("the killed broker has left", lambda: brokers(controller) == {1}, 30)
+
+
+@Schedule(seconds=5)
+def test_a_voter_notices_a_killed_broker_with_tls() -> None:
+    """Only an orderly close counts as a death. Unread bytes, such as a session ticket, would turn it into a reset."""
+    tls = {
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": TLS_FIXTURES / "key-pkcs8.pem",
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.location": TLS_FIXTURES / "ca.pem",
+        "ssl.endpoint.identification.algorithm": "",
+    }
+    with Cluster(voters=1, outside=1, settings=LONG_SESSIONS | tls) as cluster:
+        controller, broker = cluster.nodes.values()
+        stay_in_the_cluster(controller, {1, 2})
         broker.kill()
         until("the killed broker has left", lambda: brokers(controller) == {1}, 30)
 

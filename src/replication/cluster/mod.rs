@@ -655,12 +655,12 @@ impl Cluster {
         }
     }
 
-    /// The other side has ended a connection by which messages may have come.
+    /// The other side has closed a connection by which messages may have come.
     pub fn connection_ended(&self, connection: u64) {
         self.pulser.network.contacts.connection_ended(connection);
     }
 
-    /// This side has ended such a connection.
+    /// Such a connection has ended in another way.
     pub fn connection_given_up(&self, connection: u64) {
         self.pulser.network.contacts.connection_given_up(connection);
     }

@@ -125,7 +125,9 @@ impl Dispatch for Dispatcher {
     fn closed(&self, connection: &Arc<Connection>, why: &str, by: ClosedBy) {
         match by {
             ClosedBy::Client => self.broker.cluster.connection_ended(connection.id),
-            ClosedBy::Fault | ClosedBy::Broker => self.broker.cluster.connection_given_up(connection.id),
+            ClosedBy::Reset | ClosedBy::Fault | ClosedBy::Broker => {
+                self.broker.cluster.connection_given_up(connection.id)
+            }
         }
         self.broker.connections.closed(connection, why, by == ClosedBy::Fault);
         self.broker.client_metrics.disconnected(connection.id, Instant::now());

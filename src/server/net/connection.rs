@@ -90,11 +90,12 @@ impl Ended {
     }
 
     pub fn closed_by(&self) -> ClosedBy {
-        // With TLS, a close without close_notify is `UnexpectedEof`.
-        let of_client = [io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe, io::ErrorKind::UnexpectedEof];
+        let resets = [io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe];
         match self {
             Self::ByClient => ClosedBy::Client,
-            Self::Io(error) if of_client.contains(&error.kind()) => ClosedBy::Client,
+            // With TLS, that is a close without close_notify.
+            Self::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => ClosedBy::Client,
+            Self::Io(error) if resets.contains(&error.kind()) => ClosedBy::Reset,
             _ if self.is_fault() => ClosedBy::Fault,
             _ => ClosedBy::Broker,
         }

@@ -263,7 +263,7 @@ impl Contacts {
         }
     }
 
-    /// The other side has ended a connection. It may have been a pulse.
+    /// The other side has closed a connection. It may have been a pulse.
     pub fn connection_ended(&self, connection: u64) {
         let pulses = &mut self.state.lock().pulses;
         if let Some(pulse) = pulses.iter_mut().find(|pulse| pulse.connection == connection) {
@@ -274,7 +274,8 @@ impl Contacts {
     }
 
     /// This side has ended a connection, for example because it was idle or TCP's keepalive has failed. That is only
-    /// silence, so the process keeps its session until it opens a new pulse.
+    /// silence, so the process keeps its session until it opens a new pulse. The same holds for a reset, which may come
+    /// from a firewall: a process that ends has no unread bytes on its pulse, so its kernel closes that in order.
     pub fn connection_given_up(&self, connection: u64) {
         let pulses = &mut self.state.lock().pulses;
         if let Some(place) = pulses.iter().position(|pulse| pulse.connection == connection && pulse.end.is_none()) {

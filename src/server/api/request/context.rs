@@ -287,8 +287,10 @@ impl Begun {
 /// Who has ended a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClosedBy {
-    /// The client has closed or reset it. That also happens when its process ends.
+    /// The client has closed it. That also happens when its process ends.
     Client,
+    /// The client, or a firewall on the way. The client may still run.
+    Reset,
     /// The broker, because of something the client did.
     Fault,
     /// The broker or its kernel, for example after a silence. The client may still run.
