@@ -5,6 +5,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::security::dial::{Dialer, Stream};
@@ -23,7 +24,31 @@ pub struct Links {
     /// The client id that the other nodes see.
     name: String,
     dialer: Arc<Dialer>,
-    idle: Mutex<HashMap<String, Vec<Stream>>>,
+    idle: Mutex<HashMap<String, Vec<Idle>>>,
+}
+
+struct Idle {
+    stream: Stream,
+    since: Instant,
+}
+
+/// A message on a connection that was idle. If its sender stops waiting, a firewall may have forgotten the other idle
+/// connections too. To try each of them would take longer than a broker's session.
+struct Unanswered<'a> {
+    links: &'a Links,
+    address: &'a str,
+    /// `None` once the exchange has ended.
+    sent_at: Option<Instant>,
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some(sent_at) = self.sent_at
+            && let Some(streams) = self.links.idle.lock().get_mut(self.address)
+        {
+            streams.retain(|idle| idle.since > sent_at);
+        }
+    }
 }
 
 impl Links {
@@ -38,7 +63,10 @@ impl Links {
     pub async fn ask(&self, address: &str, api_key: i16, message: &[u8]) -> io::Result<Bytes> {
         let frame = self.frame(api_key, message)?;
         while let Some(mut stream) = self.take_idle(address) {
-            match exchange(&mut stream, &frame).await {
+            let mut unanswered = Unanswered { links: self, address, sent_at: Some(Instant::now()) };
+            let exchanged = exchange(&mut stream, &frame).await;
+            unanswered.sent_at = None;
+            match exchanged {
                 Ok(answer) => {
                     self.keep(address, stream);
                     return Ok(answer);
@@ -88,7 +116,7 @@ impl Links {
     fn take_idle(&self, address: &str) -> Option<Stream> {
         let mut idle = self.idle.lock();
         let streams = idle.get_mut(address)?;
-        while let Some(mut stream) = streams.pop() {
+        while let Some(Idle { mut stream, .. }) = streams.pop() {
             if stream.is_quiet() {
                 return Some(stream);
             }
@@ -101,7 +129,7 @@ impl Links {
         let mut idle = self.idle.lock();
         let streams = idle.entry(address.to_owned()).or_default();
         if streams.len() < MAX_IDLE {
-            streams.push(stream);
+            streams.push(Idle { stream, since: Instant::now() });
         }
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use super::brokers::Brokers;
 use super::leader::LeaderChannel;
@@ -50,6 +51,29 @@ async fn a_broken_idle_connection_is_replaced() {
     assert!(serving.await.is_err());
     // The idle connection still works. The one after it is refused.
     while links.ask(&address, 1, &[7]).await.is_ok() {}
+}
+
+#[tokio::test]
+async fn one_unanswered_message_ends_the_other_idle_connections() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let links = Links::new("node".to_owned(), Arc::new(Dialer::plaintext()));
+
+    // Each of these connections answers once, and then stays open in silence.
+    let answer_once = async || {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let mut question = vec![0; usize::try_from(stream.read_i32().await.unwrap()).unwrap()];
+        stream.read_exact(&mut question).await.unwrap();
+        stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0]).await.unwrap();
+        stream
+    };
+    let ask = || links.ask(&address, 1, &[]);
+    let (first, second, _first_stream, _second_stream) = tokio::join!(ask(), ask(), answer_once(), answer_once());
+    assert!(first.is_ok() && second.is_ok());
+
+    assert!(timeout(Duration::from_millis(10), ask()).await.is_err());
+    let on_new_connection = timeout(Duration::from_secs(30), async { tokio::join!(ask(), answer_once()) });
+    assert!(on_new_connection.await.unwrap().0.is_ok());
 }
 
 /// A broker that answers the requests of a connection one after the other, and the first WriteTxnMarkers of all only when it is told to.
