@@ -7,15 +7,17 @@ import select
 import time
 from typing import Any
 
-from deposed import LONG_SESSIONS, REQUEST_TIMED_OUT
+from deposed import LONG_SESSIONS, REQUEST_TIMED_OUT, add_offsets, begin, committed, end
 from nodes import Cluster, Node, pause, resume, tool, until
 from quorum import leader, until_known
-from raw_batches import ask
+from raw_batches import ask, send
 from runner import Schedule
+from wire import records
 from wire.connection import Connection
 
 ALTER = ("IncrementalAlterConfigs", 1)
 TOPIC_RESOURCE = 2
+GROUP, TRANSACTION = 0, 1
 SET = 0
 DELETE = 1
 DYNAMIC_TOPIC_CONFIG = 1
@@ -145,6 +147,42 @@ def test_a_paused_node_drops_the_overdue_deletion_of_a_client_that_has_left() ->
         time.sleep(1)
         apply_earlier_changes(paused)
         assert "records" in tool("topics", "--list", node=node).split()
+
+
+def test_an_overdue_request_of_a_producer_does_not_count_for_its_next_transaction() -> None:
+    """Older clients keep their epoch, so nothing in the request says which transaction it is for."""
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        create_topics(cluster, "records")
+        for key_type in (GROUP, TRANSACTION):
+            until("there is a coordinator", lambda key_type=key_type: ask(node, "FindCoordinator", 2, {"Key": "any", "KeyType": key_type})["ErrorCode"] == 0)
+        producer = begin(node)
+        until("the transaction is open", lambda: add_offsets(node, producer) == 0)
+
+        def offset_commit(offset: int) -> dict[str, Any]:
+            return producer | {"GroupId": "readers", "Topics": [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": offset}]}]}
+
+        def commit_offset(offset: int) -> int:
+            return int(ask(node, "TxnOffsetCommit", 2, offset_commit(offset))["Topics"][0]["Partitions"][0]["ErrorCode"])
+
+        # Each request waits behind a fetch, which ends with the topic's first record.
+        fetched = [{"Topic": "records", "Partitions": [{"Partition": 0, "FetchOffset": 0, "PartitionMaxBytes": 1000}]}]
+        fetch = {"ReplicaId": -1, "MaxWaitMs": 60_000, "MinBytes": 1, "MaxBytes": 1000, "SessionEpoch": -1, "Topics": fetched}
+        for api, request in (("TxnOffsetCommit", offset_commit(100)), ("EndTxn", producer | {"Committed": False})):
+            with contextlib.closing(Connection(node.bootstrap)) as connection:
+                connection.send("Fetch", 8, fetch)
+                connection.send(api, 2, request)
+
+        assert ask(node, "EndTxn", 2, producer | {"Committed": False})["ErrorCode"] == 0
+        until("the next one is open", lambda: add_offsets(node, producer) == 0)
+        until("it has an offset", lambda: commit_offset(1) == 0)
+        send(node, records.batch())
+        # Nothing shows that the node has dropped the requests.
+        time.sleep(1)
+
+        assert end(node, producer) == 0
+        until("the offset is visible", lambda: committed(node)[1] not in (None, -1))
+        assert committed(node) == (0, 1)
 
 
 def test_the_console_drops_the_overdue_deletion_of_a_user_who_has_left() -> None:

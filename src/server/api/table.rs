@@ -53,11 +53,13 @@ pub struct ApiRow {
 }
 
 /// The requests that do harm if they come late, for example after a pause of the process. Their client may have created
-/// the topic again or revoked the right by then, through another node.
+/// the topic again, revoked the right or begun its next transaction by then, through another connection.
 const fn needs_client(key: ApiKey) -> bool {
     matches!(
         key,
         ApiKey::WriteTxnMarkers
+            | ApiKey::EndTxn
+            | ApiKey::TxnOffsetCommit
             | ApiKey::DeleteTopics
             | ApiKey::DeleteRecords
             | ApiKey::AlterConfigs
