@@ -16,6 +16,11 @@ pub const DECODED_ELEMENT_BYTES: usize = 256;
 /// An unknown tagged field counts as this many elements, because the decoder stores it in a tree.
 const ELEMENTS_PER_UNKNOWN_TAG: usize = 3;
 
+/// Kafka's limit. The coordinators' records have no room for a longer id.
+const MAX_STRING_BYTES: usize = i16::MAX as usize;
+/// The name of the fields without that limit. Ottla has always stored longer values, such as certificates.
+const CONFIG_VALUE: &str = "value";
+
 /// Why a body does not match the schema of its version.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum GuardError {
@@ -117,6 +122,9 @@ impl Walker<'_> {
         match kind {
             Kind::String => {
                 let length = self.reader.string_length(name)?.unwrap_or(0);
+                if length > MAX_STRING_BYTES && name != CONFIG_VALUE {
+                    return Err(WireError::Length { what: name, length: length as i64 });
+                }
                 self.reader.skip(length, name)
             }
             Kind::Array(element) => {

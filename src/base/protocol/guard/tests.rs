@@ -210,6 +210,18 @@ fn truncated_bodies_are_refused_and_trailing_bytes_ignored() {
 }
 
 #[test]
+fn a_compact_string_is_no_longer_than_another_one() {
+    let delete_groups = |name_bytes: usize| {
+        let mut body = BytesMut::from(&[2][..]);
+        varint::put_unsigned(&mut body, name_bytes as u32 + 1);
+        body.extend(std::iter::repeat_n(b'a', name_bytes).chain([0]));
+        walk(ApiKey::DeleteGroups as i16, 2, &body)
+    };
+    assert!(delete_groups(32_767).is_ok());
+    assert!(matches!(delete_groups(32_768), Err(GuardError::Wire(WireError::Length { .. }))));
+}
+
+#[test]
 fn absurd_lengths_are_refused() {
     for length in [i32::MAX, i32::MIN, -2, 1 << 20] {
         assert!(walk(3, 0, &[&length.to_be_bytes()[..], &[0; 100]].concat()).is_err());
