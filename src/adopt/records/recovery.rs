@@ -240,6 +240,10 @@ impl Recovery<'_> {
             }
             content.add(&mut walk, &batch);
         }
+        if walk.meets_overflow(next)? {
+            let what = "spans more than 2^31 offsets. Let Kafka 2.0 or later compact the topic first: it splits such a segment";
+            return Err(damaged(&self.folder.join(&files.log), what));
+        }
         Ok(content)
     }
 

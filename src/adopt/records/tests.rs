@@ -333,6 +333,17 @@ fn kafka_gets_a_partition_anew_if_an_index_has_changed_during_the_trial() {
 }
 
 #[test]
+fn a_segment_with_too_many_offsets_is_refused_and_not_cut() {
+    let far = 3_000_000_000;
+    let files = Files::from([
+        (name(0, "log"), [batches(0..1, "old"), batches(far..far + 1, "old")].concat()),
+        (name(far + 1, "log"), batches(far + 1..far + 2, "old")),
+    ]);
+    let refusal = Volume::with(&files).log().map(drop).unwrap_err().to_string();
+    assert!(refusal.contains("spans more than 2^31 offsets"), "{refusal}");
+}
+
+#[test]
 fn kafka_gets_no_segment_whose_last_batch_has_another_offset() {
     for (stopped_cleanly, base) in [(true, 0), (true, 20), (false, 0), (false, 20)] {
         let volume = Volume::with(&files(stopped_cleanly));

@@ -101,6 +101,17 @@ impl Walk {
         Ok((batch.size_bytes as u64 <= left_bytes && offsets.contains(&batch.last_offset)).then_some(batch))
     }
 
+    /// Whether an intact batch follows that only its distance from the base offset keeps out. Old cleaners wrote such
+    /// segments (KAFKA-6264).
+    pub(super) fn meets_overflow(mut self, next_segment: Option<i64>) -> Result<bool, RecordsError> {
+        let Some(next_segment) = next_segment else { return Ok(false) };
+        let usual_limit = std::mem::replace(&mut self.offset_limit, next_segment);
+        match self.peek()? {
+            Some(batch) if batch.last_offset >= usual_limit => self.is_intact(&batch),
+            _ => Ok(false),
+        }
+    }
+
     /// Goes on behind the batch from [`Self::peek`].
     pub(super) fn pass(&mut self, batch: &Batch) {
         self.position += batch.size_bytes as u64;
