@@ -8,6 +8,7 @@ use super::folder::{Folder, NOTE_BYTES, Phase, State};
 use super::{AdoptError, at, records};
 use crate::store::io::borrowed::{LIST, Locations, Paths, read_lent_paths, write_list};
 use crate::store::spare;
+use crate::types::path_ext::PathExt;
 
 /// A note with a copy of the list. It changes before the list does.
 pub(super) const COPY: &str = "borrowed.json";
@@ -62,7 +63,7 @@ pub(super) fn restore(folder: &Folder) -> Result<(), AdoptError> {
         paths => paths.map_err(at(home))?,
     };
 
-    let is_file = |path: &str| home.join(path).is_file();
+    let is_file = |path: &str| home.join(path).is_there_as_file();
     lost.retain(|name, copied| paths.get(name).is_none_or(|path| path != copied && !is_file(path) && is_file(copied)));
     if lost.is_empty() {
         return Ok(());

@@ -16,6 +16,7 @@ use crate::config::BrokerConfig;
 use crate::config::meta_properties::{QUORUM, siblings};
 use crate::store::io::borrowed::{KEPT, read_list};
 use crate::store::{RecordStore, spare};
+use crate::types::path_ext::PathExt;
 
 /// How long the command waits for a running broker.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -100,7 +101,8 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
 fn check_metadata(config: &BrokerConfig, folders: &[Folder]) -> Result<(), AdoptError> {
     let named = Folder::every(config).into_iter().map(|folder| folder.home);
     let used = folders.iter().flat_map(|folder| siblings(&folder.home)).map(|(_, home)| home);
-    if named.chain(used).any(|home| home.join(QUORUM).exists()) || states(folders)?.iter().any(|state| !state.is_alone)
+    if named.chain(used).any(|home| home.join(QUORUM).is_there())
+        || states(folders)?.iter().any(|state| !state.is_alone)
     {
         return Ok(());
     }
@@ -125,7 +127,7 @@ pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<
     for folder in folders {
         if folder.state()?.is_none_or(|state| state.phase == Phase::Finished) {
             let links = folder.home.join(KEPT);
-            if links.exists() && read_list(&folder.home).is_ok_and(|paths| paths.is_empty()) {
+            if links.is_there() && read_list(&folder.home).is_ok_and(|paths| paths.is_empty()) {
                 tracing::warn!(path = %links.display(), "Ottla 0.2 has finished the adoption, and left links to Kafka's segments. If `ottla store check` finds nothing missing, remove this folder to free their space");
             }
             continue;

@@ -21,6 +21,7 @@ use crate::config::meta_properties::{OWN, QUORUM, all_ids, siblings};
 use crate::store::disk::{DiskStore, StoreOptions, has_records};
 use crate::store::{RecordStore, continuity, spare};
 use crate::types::id::uuid_text;
+use crate::types::path_ext::PathExt;
 
 /// In the home. Kafka 2 must be able to read all files of the home itself, but it does not look into folders.
 pub(super) const ADOPTION: &str = "adoption";
@@ -148,7 +149,7 @@ impl Folder {
     /// As [`Self::lock_kafka_out`], and makes the file: Kafka removes it when it stops.
     pub(super) fn keep_kafka_out(&self) -> Result<Option<File>, AdoptError> {
         let path = self.path.join(KAFKAS_LOCK);
-        if !path.exists() {
+        if !path.is_there() {
             let file = File::options().append(true).create(true).open(&path).map_err(at(&path))?;
             // Kafka may come back as another user. Not every file system has modes.
             let _ = file.set_permissions(Permissions::from_mode(0o666));
@@ -184,7 +185,7 @@ impl Folder {
     }
 
     pub(super) fn has_barrier(&self) -> bool {
-        self.path.join(BARRIER).exists()
+        self.path.join(BARRIER).is_there()
     }
 
     pub(super) fn remove_barrier(&self) -> Result<(), AdoptError> {
@@ -226,7 +227,7 @@ impl Folder {
 
     pub(super) fn restore_earlier_notes(&self) -> Result<(), AdoptError> {
         let earlier = self.home.join(EARLIER_NOTES);
-        if !earlier.exists() {
+        if !earlier.is_there() {
             return Ok(());
         }
 
@@ -242,11 +243,11 @@ impl Folder {
     }
 
     pub(super) fn has_notes(&self) -> bool {
-        self.home.join(ADOPTION).exists()
+        self.home.join(ADOPTION).is_there()
     }
 
     pub(super) fn has_note(&self, name: &str) -> bool {
-        self.home.join(ADOPTION).join(name).exists()
+        self.home.join(ADOPTION).join(name).is_there()
     }
 
     pub(super) fn forget(&self, name: &str) -> Result<(), AdoptError> {
@@ -288,10 +289,10 @@ impl Folder {
 
     /// Gives the home another name that Kafka skips and that none of `all` has, and returns it.
     pub(super) fn set_home_aside(&self, all: &[Self]) -> Result<PathBuf, AdoptError> {
-        let is_free = |name: &String| all.iter().all(|folder| !folder.path.join(name).exists());
+        let is_free = |name: &String| all.iter().all(|folder| !folder.path.join(name).is_there());
         let place = self.path.join((FIRST_SET_ASIDE..u32::MAX).map(folder_name).find(is_free).unwrap_or_default());
         fs::rename(&self.home, &place).map_err(at(&self.home))?;
-        if place.join(SECURE).exists() {
+        if place.join(SECURE).is_there() {
             fs::create_dir(&self.home).map_err(at(&self.home))?;
             fs::rename(place.join(SECURE), self.home.join(SECURE)).map_err(at(&self.home))?;
         }
@@ -302,11 +303,11 @@ impl Folder {
 
 /// Whether a broker of Ottla has used this log directory.
 pub(super) fn is_used(directory: &Path) -> bool {
-    has_store(directory) || directory.join(QUORUM).exists()
+    has_store(directory) || directory.join(QUORUM).is_there()
 }
 
 pub(super) fn has_store(directory: &Path) -> bool {
-    directory.join(OWN).exists() || has_records(directory)
+    directory.join(OWN).is_there() || has_records(directory)
 }
 
 /// Keeps other processes of Ottla out of all folders, and Kafka as far as that changes nothing.

@@ -12,6 +12,7 @@ use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, folder_name};
 use crate::config::meta_properties::siblings;
 use crate::records::KafkasFiles;
+use crate::types::path_ext::PathExt;
 
 /// A note that says that people have chosen Ottla's history.
 const CHOSEN: &str = "chosen.json";
@@ -28,7 +29,7 @@ impl Ends {
             let folder = log_dir.join(&name);
             let Some((topic, partition)) = name.rsplit_once('-') else { continue };
             let is_a_home = topic == "__cluster_metadata" && name != kraft::LOG;
-            if is_a_home || partition.parse::<u32>().is_err() || !folder.is_dir() {
+            if is_a_home || partition.parse::<u32>().is_err() || !folder.is_there_as_folder() {
                 continue;
             }
             if let Some((base_offset, path)) = kraft::segments(&folder)?.pop() {
@@ -211,7 +212,7 @@ pub fn keep_ottla(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>,
         lines.push("What Kafka has written stays in its files. `ottla adopt --back --force` sets that aside, and gives Kafka Ottla's history.".to_owned());
     }
     lines.push("If Kafka has run, run `ottla store check` first: it finds adopted records that Kafka has deleted or compacted meanwhile.".to_owned());
-    let has_earlier_home = folders.iter().any(|folder| folder.path.join(folder_name(FIRST_SET_ASIDE)).exists());
+    let has_earlier_home = folders.iter().any(|folder| folder.path.join(folder_name(FIRST_SET_ASIDE)).is_there());
     lines.extend(has_earlier_home.then(|| format!("This is the history since the last adoption. {BRING_BACK}.")));
     Ok(lines)
 }

@@ -20,6 +20,7 @@ use crate::config::kafka_folder::{KafkaIdentity, is_home};
 use crate::config::key::split_list;
 use crate::config::meta_properties::{self, random_id_text};
 use crate::types::BrokerId;
+use crate::types::path_ext::PathExt;
 use crate::types::topic_name::validate_topic_name;
 
 /// Kafka goes on with its own producer ids when it comes back. If Ottla had used one of them, Kafka would drop new records
@@ -293,7 +294,7 @@ fn has_left_zookeeper(config: &BrokerConfig, folders: &[Folder]) -> bool {
     let has_roles = settings.get("process.roles").is_some_and(|roles| !roles.trim().is_empty());
     let names_zookeeper =
         !config.adopt_zookeeper_dirs.is_empty() || (settings.zookeeper_connect().is_some() && !has_roles);
-    !names_zookeeper && folders.iter().any(|folder| folder.path.join(kraft::LOG).exists())
+    !names_zookeeper && folders.iter().any(|folder| folder.path.join(kraft::LOG).is_there())
 }
 
 fn named_voters(config: &BrokerConfig) -> usize {

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::records::{Survey, bytes_per_hour};
 use super::{now_ms, some_of};
+use crate::types::path_ext::PathExt;
 
 const MIB: u64 = 1 << 20;
 
@@ -21,7 +22,7 @@ fn free_bytes(path: &Path) -> Option<u64> {
 pub(super) fn shortage(home: &Path, survey: &Survey) -> Option<String> {
     let needed_bytes = HOME_BYTES + survey.partitions.iter().map(|log| log.old_format_bytes).sum::<u64>();
     // The start frees what an interrupted import has left.
-    let free_bytes = free_bytes(&survey.path).filter(|free| *free < needed_bytes && !home.exists())?;
+    let free_bytes = free_bytes(&survey.path).filter(|free| *free < needed_bytes && !home.is_there())?;
     Some(format!(
         "{} has {} MiB of free space, but the adoption needs at least {} MiB. Enlarge the volume, or let Kafka delete records",
         survey.path.display(),

@@ -18,6 +18,7 @@ use crate::format::record_file::Seed;
 use crate::format::segment::{Overlay, live_bytes};
 use crate::types::crc::crc32c_append;
 use crate::types::id::uuid_text;
+use crate::types::path_ext::PathExt;
 use crate::{LocalId, LogStore, NewRun, Replacement, StoreError, StoreStatus, TRUNCATED};
 
 /// The intact dead runs that share offsets with damaged ones. It keeps their files open, because the store may free them.
@@ -45,7 +46,7 @@ impl DeadRuns {
         for path in loose_file::list(&folder).map_err(|error| failed(&folder, &error))?.iter().rev() {
             let file = match LooseFile::open(path) {
                 Err(StoreError::Damaged { .. }) => continue,
-                Err(_) if !path.exists() => continue,
+                Err(_) if !path.is_there() => continue,
                 opened => Rc::new(opened?),
             };
             for run in file.contents()?.runs.into_iter().rev() {

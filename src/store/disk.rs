@@ -51,6 +51,7 @@ use super::{
     Replacement, Reserve, Retention, Run, RunInfo, Select, Space, StateKind, StoreAdmin, StoreError, StoreSpace,
     StoreStatus, Write,
 };
+use crate::types::path_ext::PathExt;
 use crate::types::piece::Piece;
 
 pub use super::folder::{OpenError, has_records, was_opened};
@@ -85,7 +86,7 @@ impl DiskStore {
         let path = options.path.clone();
         let failed = |error| OpenError::Io { path: path.clone(), error };
         let records = path.join("records");
-        let is_new = !records.is_dir();
+        let is_new = !records.is_there_as_folder();
         if is_new && was_opened(&path) {
             if !options.may_lose_records() {
                 return Err(OpenError::lost_records(&path));

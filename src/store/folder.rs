@@ -12,6 +12,7 @@ use super::StoreError;
 use super::format::record_file::{FILE_HEADER_BYTES, FileHeader, file_id_of};
 use super::io::errors::is_loss;
 use super::io::sync_folder;
+use crate::types::path_ext::PathExt;
 
 /// Version of the folder's layout. A folder with a newer one is refused. It rises with each change that older programs cannot read: a new kind of row, entry or key,
 /// or a new version of one. Then an older program says so, and does not stumble over the first new row.
@@ -83,7 +84,7 @@ impl OpenError {
 
 /// Whether a store has used this log directory, even if most of its files are gone.
 pub fn was_opened(path: &Path) -> bool {
-    path.join(LOCK).is_file() || path.join(PROPERTIES).is_file()
+    path.join(LOCK).is_there_as_file() || path.join(PROPERTIES).is_there_as_file()
 }
 
 /// Locks the folder for this process.
@@ -208,14 +209,15 @@ fn id_in_records(path: &Path) -> io::Result<Option<Uuid>> {
 /// Whether the log directory has ever had a partition. What cannot be read counts as a record.
 pub fn has_records(path: &Path) -> bool {
     let folder = path.join("records");
-    let Ok(entries) = std::fs::read_dir(&folder) else { return folder.is_dir() };
+    let entries = std::fs::read_dir(&folder).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let Ok(entries) = entries else { return folder.is_there_as_folder() };
     let is_written = |name: &Path| {
         let mut first = [0; 1];
         let read = File::open(name).and_then(|file| file.read_at(&mut first, FILE_HEADER_BYTES as u64));
         read.is_err() || first != [0]
     };
     let mut files =
-        entries.flatten().filter(|entry| entry.file_name().to_str().is_some_and(|name| file_id_of(name).is_some()));
+        entries.iter().filter(|entry| entry.file_name().to_str().is_some_and(|name| file_id_of(name).is_some()));
     files.any(|entry| is_written(&entry.path()))
 }
 
@@ -227,7 +229,7 @@ pub(super) fn mark_spool(properties: &Properties) -> io::Result<()> {
 }
 
 pub(super) fn has_spool_mark(path: &Path) -> bool {
-    path.join(SPOOL_MARK).exists()
+    path.join(SPOOL_MARK).is_there()
 }
 
 /// Called before a spool is removed.
@@ -269,7 +271,7 @@ pub(super) fn mark_clean_stop(path: &Path) -> Result<(), StoreError> {
 /// Lets the next start make the index again from its copy.
 pub(super) fn note_damaged_index(path: &Path, what: &str) {
     let note = path.join(DAMAGED_INDEX);
-    if note.exists() {
+    if note.is_there() {
         return;
     }
     tracing::error!(path = %path.display(), error = what, "the index of this log directory is damaged; restart the broker to make it again from its copy");

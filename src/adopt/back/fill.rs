@@ -12,6 +12,7 @@ use crate::histories::Ends;
 use crate::records::Dialect;
 use crate::types::BrokerId;
 use crate::types::id::uuid_text;
+use crate::types::path_ext::PathExt;
 use crate::{AdoptError, at, names};
 
 /// The home until it has its notes.
@@ -66,7 +67,7 @@ pub(super) fn begin(plain: &Folder, all: &[Folder]) -> Result<Folder, AdoptError
         levels: Vec::new(),
     })?;
 
-    let is_free = |name: &String| all.iter().all(|folder| !folder.path.join(name).exists());
+    let is_free = |name: &String| all.iter().all(|folder| !folder.path.join(name).is_there());
     let home = path.join((1..FIRST_SET_ASIDE).map(folder_name).find(is_free).unwrap_or_default());
     fs::rename(&unfinished.home, &home).map_err(at(&home))?;
     sync(path)?;

@@ -33,6 +33,7 @@ use crate::folder::{
 };
 use crate::histories::{self, HALF_BACK, NO_WAY_BACK};
 use crate::records::{self, GivenBack, KafkasFiles, Layout, OtherFiles};
+use crate::types::path_ext::PathExt;
 use crate::types::{BrokerId, TopicIdPartition};
 use crate::zookeeper::write::{Author, IfKafkaRan};
 use crate::{AdoptError, Say, borrowed, failed, kraft, now_ms, progress, refuse, some_of};
@@ -195,7 +196,7 @@ fn judge_other_nodes(plan: &mut Plan, view: &View, is_running: bool) {
 
 /// As [`run`], for a container. That of ZooKeeper may start at the same time.
 pub fn run_at_start(config: &BrokerConfig, say: Say) -> Result<Vec<String>, AdoptError> {
-    let used_zookeeper = |folder: &Folder| !folder.path.join(kraft::LOG).exists();
+    let used_zookeeper = |folder: &Folder| !folder.path.join(kraft::LOG).is_there();
     if Folder::all(config).iter().all(used_zookeeper) {
         crate::zookeeper::wait_for_answer(config, say);
     }
@@ -307,7 +308,7 @@ fn stage_metadata(config: &BrokerConfig, node: &Node, plan: Option<&Plan>) -> Re
     node.all.iter().try_for_each(|folder| OtherFiles::discard(&folder.home))?;
     let Some(plan) = plan else { return Ok(()) };
 
-    let with_log = node.all.iter().find(|folder| folder.path.join(kraft::LOG).exists());
+    let with_log = node.all.iter().find(|folder| folder.path.join(kraft::LOG).is_there());
     let metadata_home = with_log.map_or_else(|| config.metadata_log_dir(), |folder| folder.home.clone());
     for folder in &node.all {
         let has_metadata = folder.home == metadata_home;

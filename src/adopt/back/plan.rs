@@ -20,6 +20,7 @@ use crate::folder::{if_there, image_at_swap, states};
 use crate::metadata::{Metadata, Partition};
 use crate::rank::Rank;
 use crate::records::{Expected, KafkasFiles, Layout};
+use crate::types::path_ext::PathExt;
 use crate::types::topic_name::GROUP_METADATA_TOPIC;
 use crate::types::{BrokerId, TopicIdPartition};
 use crate::zookeeper::write::Ensemble;
@@ -232,7 +233,7 @@ fn find_route(
     const UNREAD: &str = "Ottla has adopted the topics without ZooKeeper's metadata";
     let why = match ancestry.keeper {
         MetadataStore::KRaft(_) => {
-            let has_log = node.adopted.iter().any(|folder| folder.path.join(kraft::LOG).exists());
+            let has_log = node.adopted.iter().any(|folder| folder.path.join(kraft::LOG).is_there());
             let kafkas = match has_log.then(|| kraft::find(&node.adopted)).transpose() {
                 // Kafka may have stopped just after it had truncated the log.
                 Err(_) if histories::kafkas_files(&node.all)? == KafkasFiles::Diverged => None,
@@ -382,7 +383,7 @@ fn uncompared_logs(node: &Node, image: &MetadataImage, here: &LocalStarts) -> Op
 
 /// Without other replicas, nothing brings these records back. But a group in another log directory may be ahead now.
 fn lost_end(node: &Node) -> Option<String> {
-    let has_lost_writes = |home: &PathBuf| home.join(LOST_END).exists() || Mark::KeptLaterWrites.is_in(home);
+    let has_lost_writes = |home: &PathBuf| home.join(LOST_END).is_there() || Mark::KeptLaterWrites.is_in(home);
     node.stores().iter().any(has_lost_writes).then(|| {
         "this node has lost its newest writes, after a power failure or a disk error. Start Ottla without clients, reset the offsets of groups with a negative lag, and stop it".to_owned()
     })

@@ -25,6 +25,7 @@ use crate::folder::Folder;
 use crate::rank::Rank;
 use crate::replica::ReplicaManager;
 use crate::store::Health;
+use crate::types::path_ext::PathExt;
 use crate::types::{BrokerId, TopicIdPartition};
 use crate::{AdoptError, failed, overrides, records, refuse};
 
@@ -151,11 +152,11 @@ impl View {
 }
 
 fn stored_view(folders: &[Folder], note: Option<&Note>) -> Result<Option<View>, AdoptError> {
-    let Some(path) = folders.iter().map(|folder| folder.home.join(QUORUM)).find(|path| path.exists()) else {
+    let Some(path) = folders.iter().map(|folder| folder.home.join(QUORUM)).find(|path| path.is_there()) else {
         return Ok(None);
     };
     // RocksDB would begin an empty database there.
-    if !path.join("CURRENT").is_file() {
+    if !path.join("CURRENT").is_there_as_file() {
         return Err(failed(format!("{}/CURRENT is missing", path.display())));
     }
 
@@ -176,7 +177,7 @@ fn stored_view(folders: &[Folder], note: Option<&Note>) -> Result<Option<View>, 
 
 /// Ottla 0.2 writes no note, but it marks its clean stop in the log directories. Only brokers mark their start there.
 fn has_crashed(folders: &[Folder], note: Option<&Note>) -> bool {
-    let mut of_broker = folders.iter().filter(|folder| folder.home.join(LAST_REGISTRATION).exists());
+    let mut of_broker = folders.iter().filter(|folder| folder.home.join(LAST_REGISTRATION).is_there());
     let last_run = of_broker.find_map(|folder| fs::read_to_string(folder.home.join(LAST_RUN)).ok());
     let has_noted_stop = note.is_some_and(|note| note.has_stopped);
     !has_noted_stop && last_run.map_or(note.is_some(), |text| text.trim() != STOPPED)

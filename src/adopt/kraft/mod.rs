@@ -16,6 +16,7 @@ use super::{AdoptError, at, names, refuse};
 use crate::cluster::decide::features::METADATA_VERSION;
 use crate::protocol::record_batch::{BatchView, LOG_OVERHEAD_BYTES};
 use crate::protocol::records::RecordReader;
+use crate::types::path_ext::PathExt;
 use replay::Replay;
 
 pub(super) const LOG: &str = "__cluster_metadata-0";
@@ -28,8 +29,8 @@ type Fault = Box<dyn std::error::Error>;
 /// Reads the log in whichever folder has it.
 pub(super) fn find(folders: &[Folder]) -> Result<Metadata, AdoptError> {
     const TOO_OLD: &str = "this cluster has never started, or it is from a preview of KRaft. Run it with Apache Kafka 3.3 or later first, move with MirrorMaker, or set log.dirs to an empty folder";
-    let Some(folder) = folders.iter().find(|folder| folder.path.join(LOG).exists()) else {
-        if folders.iter().any(|folder| folder.path.join("@metadata-0").exists()) {
+    let Some(folder) = folders.iter().find(|folder| folder.path.join(LOG).is_there()) else {
+        if folders.iter().any(|folder| folder.path.join("@metadata-0").is_there()) {
             return refuse(TOO_OLD);
         }
         return refuse(format!(
@@ -39,7 +40,7 @@ pub(super) fn find(folders: &[Folder]) -> Result<Metadata, AdoptError> {
     let path = folder.path.join(LOG);
     // Kafka names such a file after the log's end, when it stops or begins a segment.
     let reached = names(&path)?.iter().filter_map(|name| name.strip_suffix(".snapshot")?.parse::<i64>().ok()).max();
-    let metadata = read(&path, !folder.path.join(".kafka_cleanshutdown").exists())?;
+    let metadata = read(&path, !folder.path.join(".kafka_cleanshutdown").is_there())?;
     if let Some(reached) = reached.filter(|reached| *reached > metadata.position.1) {
         let what = format!("the log ends at offset {}, but it had reached {reached}", metadata.position.1);
         return Err(unreadable(&path, what.into()));

@@ -26,6 +26,7 @@ use super::{AdoptError, Folder, failed, refuse, start};
 use crate::config::kafka_folder::KafkaIdentity;
 use crate::config::meta_properties::QUORUM;
 use crate::config::{BrokerConfig, Origin, Settings};
+use crate::types::path_ext::PathExt;
 use board::{Board, Entry};
 use note::Note;
 use presence::Start;
@@ -72,7 +73,7 @@ pub fn attend(config: Arc<BrokerConfig>) -> Result<Met, AdoptError> {
         };
     }
 
-    let has_metadata = folder.join(QUORUM).exists();
+    let has_metadata = folder.join(QUORUM).is_there();
     match note {
         Some(note) if has_metadata || !note.is_alone() => again(&config, note),
         _ if has_metadata => {

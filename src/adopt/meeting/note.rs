@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use crate::config::meta_properties::MET_BROKERS;
 use crate::types::BrokerId;
+use crate::types::path_ext::PathExt;
 use crate::{AdoptError, now_ms, refuse};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
@@ -80,7 +81,7 @@ impl Note {
     pub fn read(folder: &Path) -> Result<Option<Self>, AdoptError> {
         let path = folder.join(MET_BROKERS);
         // If the folder itself cannot be read, the start fails at it, with better advice.
-        if !path.exists() {
+        if !path.is_there() {
             return Ok(None);
         }
         fs::read(&path).and_then(|bytes| Ok(Some(serde_json::from_slice(&bytes)?))).or_else(|error| {

@@ -39,6 +39,7 @@ use crate::replica::rows::{self, rank_of_copy};
 use crate::store::{Health, PartitionRow, ReadRequest, RecordStore, Run, StateKind, StoreError};
 use crate::types::id::uuid_text;
 use crate::types::limits::RUN_TARGET_BYTES;
+use crate::types::path_ext::PathExt;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// Kafka's retention deletes whole segments, and their indexes must fit into `segment.index.bytes`.
@@ -511,7 +512,7 @@ impl Back<'_> {
         directory.log_starts.insert(key.clone(), replica.row.log_start_offset);
         directory.changed_from.insert(key.clone(), 0);
         // A folder of this name can only be that of an earlier topic.
-        if directory.outdated.insert(key) && stage.target.exists() {
+        if directory.outdated.insert(key) && stage.target.is_there() {
             directory.plan.push(Removal { folder: ".".into(), files: vec![format!("{topic}-{partition}")], cut: None });
         }
         self.done_bytes += replica.row.size_bytes;

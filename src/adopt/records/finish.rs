@@ -11,6 +11,7 @@ use super::undo::incomplete_partitions;
 use super::{RecordsError, if_there, parent, repaired, sync_names};
 use crate::store::RecordStore;
 use crate::store::io::borrowed::{KEPT, LIST, is_segment};
+use crate::types::path_ext::PathExt;
 
 /// The store may be in use. Partitions that were not adopted stay, because nobody else has their records.
 pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
@@ -25,7 +26,7 @@ pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
             repaired::keep_segments(store, Some(&origins))?;
             Some(origins)
         }
-        Ok(None) if store.path().join(LIST).exists() => {
+        Ok(None) if store.path().join(LIST).is_there() => {
             repaired::keep_segments(store, None)?;
             None
         }
@@ -62,12 +63,12 @@ pub fn kept_folders(log_dir: &Path) -> Result<Vec<String>, RecordsError> {
     let all = names(log_dir)?
         .into_iter()
         .filter(|name| partition_of(name).is_some() || is_leftover(name) || name.ends_with(repaired::SUFFIX));
-    let may_have_records = |folder: &Path| folder.is_dir() && has_records(folder).unwrap_or(true);
+    let may_have_records = |folder: &Path| folder.is_there_as_folder() && has_records(folder).unwrap_or(true);
     Ok(all.filter(|name| may_have_records(&log_dir.join(name))).collect())
 }
 
 fn has_records(folder: &Path) -> Result<bool, RecordsError> {
     let is_empty = |path: &Path| fs::metadata(path).is_ok_and(|file| file.len() == 0);
-    Ok(folder.exists()
+    Ok(folder.is_there()
         && names(folder)?.iter().map(|name| folder.join(name)).any(|path| is_segment(&path) && !is_empty(&path)))
 }

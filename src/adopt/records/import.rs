@@ -21,6 +21,7 @@ use crate::store::{
 };
 use crate::types::crc::crc32c;
 use crate::types::limits::{DECOMPRESSED_BATCH_MAX_BYTES, RUN_TARGET_BYTES};
+use crate::types::path_ext::PathExt;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// A file in the store's folder with all [`Origin`]s.
@@ -93,7 +94,7 @@ pub(super) fn read_origins(store_dir: &Path) -> Result<Option<Vec<Origin>>, Reco
 
 /// Whether this store has adopted Kafka's logs, and has not finished that. A backup has not.
 pub fn is_on_trial(store_dir: &Path) -> bool {
-    store_dir.join(ORIGINS).exists()
+    store_dir.join(ORIGINS).is_there()
 }
 
 /// Imports the partitions that have a target, durably. Does nothing if an earlier call has done that.

@@ -10,6 +10,7 @@ use std::path::Path;
 use super::listing::names;
 use super::stage::Ownership;
 use super::{RecordsError, at, if_there, parent, read_note, sync_names};
+use crate::types::path_ext::PathExt;
 
 /// A folder in the store's folder. It has the new files under the paths that they get in the log directory.
 pub(super) const STAGE: &str = "back";
@@ -71,7 +72,7 @@ fn install_stage(store_dir: &Path, name: &str) -> Result<(), RecordsError> {
 fn move_files(from: &Path, to: &Path) -> Result<(), RecordsError> {
     for name in names(from)? {
         let (from, to) = (from.join(&name), to.join(&name));
-        match from.is_dir() && to.exists() {
+        match from.is_there_as_folder() && to.is_there() {
             true => move_files(&from, &to)?,
             false => move_one(&from, &to)?,
         }

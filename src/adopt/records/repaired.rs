@@ -16,6 +16,7 @@ use crate::folder::NOTE_BYTES;
 use crate::store::check::Broken;
 use crate::store::{PartitionRow, RecordStore, spare};
 use crate::types::TopicIdPartition;
+use crate::types::path_ext::PathExt;
 
 /// A file in the store's folder, with all [`Removed`] offsets.
 const NOTE: &str = "repaired-offsets";
@@ -89,7 +90,7 @@ impl Segment {
 
 fn segments_in(log_dir: &Path, folder: &str, mut end_offset: i64) -> Result<Vec<Segment>, RecordsError> {
     let mut segments = Vec::new();
-    if log_dir.join(folder).is_dir() {
+    if log_dir.join(folder).is_there_as_folder() {
         for files in Listing::read(&log_dir.join(folder))?.segments.into_iter().rev() {
             let base_offset = files.base_offset;
             segments.push(Segment { folder: folder.to_owned(), files, end_offset });
@@ -159,7 +160,7 @@ fn has_more_than_store(store: &dyn RecordStore, row: &PartitionRow, segment: &Se
 
 fn keep(segment: &Path, kept: &Path) -> Result<(), RecordsError> {
     fs::create_dir_all(parent(kept)).map_err(at(kept))?;
-    if !kept.exists() && fs::hard_link(segment, kept).is_err() {
+    if !kept.is_there() && fs::hard_link(segment, kept).is_err() {
         let unfinished = kept.with_extension("tmp");
         fs::copy(segment, &unfinished).and_then(|_| File::open(&unfinished)?.sync_all()).map_err(at(kept))?;
         fs::rename(unfinished, kept).map_err(at(kept))?;

@@ -10,6 +10,7 @@ use super::listing::names;
 use super::side_files::{Offsets, checkpoint_text};
 use super::{RecordsError, at, if_there, parent, sync_names, write_note};
 use crate::config::meta_properties;
+use crate::types::path_ext::PathExt;
 
 /// Kafka may run as another user, and must be able to write to its new files.
 #[derive(Clone, Copy)]
@@ -54,7 +55,7 @@ impl Stage {
     /// For a folder in this one, which Kafka need not have yet.
     pub(super) fn folder(&self, name: &str) -> Result<Self, RecordsError> {
         let target = self.target.join(name);
-        let ownership = if target.exists() { Ownership::of(&target)? } else { self.ownership };
+        let ownership = if target.is_there() { Ownership::of(&target)? } else { self.ownership };
         let stage = Self::begin(self.path.join(name), target, ownership)?;
         ownership.give(&File::open(&stage.path).map_err(at(&stage.path))?);
         Ok(stage)
@@ -96,7 +97,7 @@ impl OtherFiles {
     }
 
     pub fn are_staged(home: &Path) -> bool {
-        home.join(OTHER_STAGE).exists()
+        home.join(OTHER_STAGE).is_there()
     }
 
     /// Removes those of an attempt that did not get to its end.
@@ -114,8 +115,9 @@ impl OtherFiles {
         files.iter().try_for_each(|(name, content)| stage.write(name, content))?;
 
         let mut plan = Vec::new();
-        if stage.target.exists() {
-            let files = names(&stage.target)?.into_iter().filter(|name| stage.target.join(name).is_file()).collect();
+        if stage.target.is_there() {
+            let files =
+                names(&stage.target)?.into_iter().filter(|name| stage.target.join(name).is_there_as_file()).collect();
             plan.push(Removal { folder: folder.to_owned(), files, cut: None });
         }
         write_note(&self.0.path.join(PLAN), &plan)

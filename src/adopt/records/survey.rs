@@ -15,6 +15,7 @@ use super::side_files::{
 use super::{Progress, RecordsError, damaged, if_there};
 use crate::config::kafka_folder::KafkaIdentity;
 use crate::types::LeaderEpoch;
+use crate::types::path_ext::PathExt;
 
 /// They mostly wait for small reads, which a device answers at the same time.
 const THREADS: usize = 16;
@@ -81,7 +82,7 @@ pub fn survey(log_dir: &Path, progress: Progress<'_>) -> Result<Survey, RecordsE
     notes
         .extend(strays.map(|name| format!("Kafka has set {} aside. It is not adopted.", log_dir.join(name).display())));
     let folders: Vec<&String> =
-        names.iter().filter(|name| partition_of(name).is_some() && !log_dir.join(name).is_file()).collect();
+        names.iter().filter(|name| partition_of(name).is_some() && !log_dir.join(name).is_there_as_file()).collect();
     let sized =
         in_parallel(&folders, |name| (*name, Listing::read(&log_dir.join(name)).map_or(0, |files| files.bytes())));
     let (all_bytes, done_bytes) = (sized.iter().map(|(_, bytes)| bytes).sum::<u64>(), AtomicU64::new(0));

@@ -11,6 +11,7 @@ use super::listing::partition_of;
 use super::{RecordsError, at, damaged, if_there, read_note, sync_names, write_note};
 use crate::store::io::borrowed::{self, KEPT, Locations, Pair, Paths, Verdict, is_same_file, is_segment, read_list};
 use crate::store::spare;
+use crate::types::path_ext::PathExt;
 
 /// In the store's folder. Only people delete its files.
 const OTHER_COPIES: &str = "other-copies";
@@ -82,7 +83,10 @@ fn set_aside_unused(store_dir: &Path, pair: &Pair) -> Result<(), RecordsError> {
 }
 
 fn unused_path(folder: &Path, name: &str) -> PathBuf {
-    (1..u32::MAX).map(|number| folder.join(format!("{name}.{number}"))).find(|path| !path.exists()).unwrap_or_default()
+    (1..u32::MAX)
+        .map(|number| folder.join(format!("{name}.{number}")))
+        .find(|path| !path.is_there())
+        .unwrap_or_default()
 }
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
@@ -117,7 +121,7 @@ pub fn link_borrowed(store_dir: &Path, paths: &Paths) -> Result<BTreeSet<String>
         }
     }
 
-    if kept.exists() {
+    if kept.is_there() {
         sync_names(&kept)?;
         sync_names(store_dir)?;
     }

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use super::directory_history::{self, FOLDER, Mark};
 use super::meta_properties::{self, QUORUM};
+use crate::types::path_ext::PathExt;
 
 const FILE: &str = "manifest.json";
 
@@ -24,7 +25,7 @@ type Manifest = BTreeMap<String, u64>;
 /// # Errors
 /// When it cannot be read or written.
 pub fn write(directory: &Path) -> io::Result<()> {
-    let exists = |name: &&str| directory.join(name).exists();
+    let exists = |name: &&str| directory.join(name).is_there();
     let mut manifest: Manifest = SETTINGS.into_iter().filter(exists).map(|name| (name.to_owned(), 0)).collect();
 
     for folder in ["records", QUORUM].into_iter().filter(exists) {
@@ -47,7 +48,7 @@ pub fn write(directory: &Path) -> io::Result<()> {
 /// # Errors
 /// When the directory cannot be written.
 pub fn allow_changes(directory: &Path) -> io::Result<bool> {
-    let has_list = directory.join(FOLDER).join(FILE).exists();
+    let has_list = directory.join(FOLDER).join(FILE).is_there();
     Mark::OpenedBackup.put(directory, has_list).map(|()| has_list)
 }
 
@@ -55,7 +56,7 @@ pub fn allow_changes(directory: &Path) -> io::Result<bool> {
 pub fn lack(directory: &Path) -> Option<String> {
     let path = directory.join(FOLDER).join(FILE);
     // 0.2.0 leaves the list in a backup that it runs on.
-    if !path.exists() || directory_history::is_backup(directory) == Some(false) {
+    if !path.is_there() || directory_history::is_backup(directory) == Some(false) {
         return None;
     }
 
@@ -69,12 +70,12 @@ pub fn lack(directory: &Path) -> Option<String> {
 
 fn first_lack(directory: &Path, manifest: &Manifest) -> Option<String> {
     // A start notices that by itself, and gets the metadata from the other nodes.
-    let has_lost_quorum = !directory.join(QUORUM).exists();
+    let has_lost_quorum = !directory.join(QUORUM).is_there();
     // An open store replaces its index files, and deletes record files that hold nothing any more.
     let was_opened = Mark::OpenedBackup.is_in(directory);
     let may_have_changed = |name: &str| {
         let is_kept_record_file = Path::new(name).extension().is_some_and(|kind| kind == "rec" || kind == "kafka")
-            && directory.join(name).exists();
+            && directory.join(name).is_there();
         was_opened && name.starts_with("records/") && !is_kept_record_file
     };
     let is_excused = |name: &str| (has_lost_quorum && name.starts_with(QUORUM)) || may_have_changed(name);
@@ -93,7 +94,7 @@ fn first_lack(directory: &Path, manifest: &Manifest) -> Option<String> {
 /// When the list stays.
 pub fn remove(directory: &Path) -> io::Result<bool> {
     let folder = directory.join(FOLDER);
-    if !folder.join(FILE).exists() {
+    if !folder.join(FILE).is_there() {
         return Ok(false);
     }
 

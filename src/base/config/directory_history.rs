@@ -15,8 +15,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tracing::warn;
 
-use super::meta_properties::{self, BACKUP, LAST_RUN, OLDER_BACKUP, OWN, QUORUM, STOPPED, boot_id, random_id_text};
+use super::meta_properties::{
+    self, BACKUP, LAST_RUN, MetaError, OLDER_BACKUP, OWN, QUORUM, STOPPED, boot_id, random_id_text,
+};
 use crate::types::id::uuid_text;
+use crate::types::path_ext::PathExt;
 
 /// A folder, because 0.2.0 takes unknown files for another program's, and `cp backup/*` leaves hidden ones out.
 pub const FOLDER: &str = "history";
@@ -44,21 +47,25 @@ struct Directory<'a> {
 }
 
 impl<'a> Directory<'a> {
-    /// `None` if it has no data, or cannot be read. That is a lost disk, which must not keep the others from starting.
-    fn read(path: &'a Path) -> Option<Self> {
-        let has_data = path.join(OWN).exists() || path.join(QUORUM).exists();
-        let id = meta_properties::read(path).ok()??.directory_id.filter(|_| has_data)?;
+    /// `None` if it has no data, or has lost its history. That must not keep the others from starting.
+    fn read(path: &'a Path) -> Result<Option<Self>, MetaError> {
+        let has_data = path.join(OWN).is_there() || path.join(QUORUM).is_there();
+        let id = match meta_properties::read(path) {
+            Err(error @ MetaError::Io { .. }) => return Err(error),
+            read => read.ok().flatten().and_then(|meta| meta.directory_id),
+        };
+        let Some(id) = id.filter(|_| has_data) else { return Ok(None) };
 
-        let history = match fs::read(path.join(FOLDER).join(FILE)) {
+        let history = match read_note(&path.join(FOLDER).join(FILE)) {
             // A damaged file proves as little as a missing one.
             Ok(bytes) => serde_json::from_slice(&bytes).ok(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
                 warn!(path = %path.display(), %error, "cannot compare this log directory with the others");
-                return None;
+                return Ok(None);
             }
         };
-        Some(Self { path, id: uuid_text(id), history })
+        Ok(Some(Self { path, id: uuid_text(id), history }))
     }
 
     fn generation_of(&self, id: &str) -> u64 {
@@ -93,9 +100,17 @@ impl<'a> Directory<'a> {
     }
 }
 
+/// A note that cannot be read counts as lost, and is replaced. One failed call must not be enough for that.
+fn read_note(path: &Path) -> io::Result<Vec<u8>> {
+    match fs::read(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => fs::read(path),
+        read => read,
+    }
+}
+
 /// Whether `ottla store backup` has made the directory, and no broker has run on it since. `None` if it does not say.
 pub fn is_backup(directory: &Path) -> Option<bool> {
-    let last_run = fs::read_to_string(directory.join(LAST_RUN)).ok()?;
+    let last_run = String::from_utf8(read_note(&directory.join(LAST_RUN)).ok()?).ok()?;
     Some([BACKUP, OLDER_BACKUP].contains(&last_run.trim()))
 }
 
@@ -136,7 +151,7 @@ fn finishing(directory: &Path) -> Option<Range<SystemTime>> {
     let copied = time(meta_properties::FILE)?;
     let end = time(LAST_RUN)?;
 
-    let (start, own_copied) = if directory.join(OWN).exists() {
+    let (start, own_copied) = if directory.join(OWN).is_there() {
         (time("records")?, time(OWN)?)
     } else if has_kept_times(directory) {
         (copied.checked_sub(METADATA_DELAY)?, copied)
@@ -211,7 +226,7 @@ impl Mark {
     }
 
     pub fn is_in(self, directory: &Path) -> bool {
-        self.path_in(directory).exists()
+        self.path_in(directory).is_there()
     }
 
     /// # Errors
@@ -232,24 +247,24 @@ impl Mark {
 }
 
 /// A single directory has nothing to be compared with.
-fn read_several(paths: &[PathBuf]) -> Vec<Directory<'_>> {
-    if paths.len() < 2 {
-        return Vec::new();
-    }
-    paths.iter().filter_map(|path| Directory::read(path)).collect()
+fn read_several(paths: &[PathBuf]) -> impl Iterator<Item = Result<Directory<'_>, MetaError>> {
+    paths.iter().filter(|_| paths.len() > 1).filter_map(|path| Directory::read(path).transpose())
 }
 
 /// Says which two directories are from different times, if any are.
-pub fn misfit(paths: &[PathBuf]) -> Option<String> {
-    let directories = read_several(paths);
+///
+/// # Errors
+/// When one cannot be read. It may work again a moment later, so it cannot be left out.
+pub fn misfit(paths: &[PathBuf]) -> Result<Option<String>, MetaError> {
+    let directories: Vec<Directory<'_>> = read_several(paths).collect::<Result<_, _>>()?;
     for one in &directories {
         for other in &directories {
             if let Some(relation) = one.misfit_with(other) {
-                return Some(format!("{} {relation} {}", one.path.display(), other.path.display()));
+                return Ok(Some(format!("{} {relation} {}", one.path.display(), other.path.display())));
             }
         }
     }
-    None
+    Ok(None)
 }
 
 /// From now on, these directories belong together. Waits for the disks. A crash or a full disk never makes a [`misfit`].
@@ -258,7 +273,7 @@ pub fn advance(paths: &[PathBuf]) -> bool {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _turn = ONE_AT_A_TIME.lock();
 
-    let directories = read_several(paths);
+    let directories: Vec<Directory<'_>> = read_several(paths).flatten().collect();
     let known = || directories.iter().filter_map(|directory| directory.history.as_ref());
     let id = known().next().map_or_else(random_id_text, |history| history.id.clone());
 

@@ -11,6 +11,7 @@ use super::key::split_list;
 use super::meta_properties::{self, KAFKAS, OWN};
 use super::{Origin, Settings, properties};
 use crate::types::BrokerId;
+use crate::types::path_ext::PathExt;
 
 /// Kafka refuses to start beside a folder that is no partition. But it skips the partitions of this topic.
 const PREFIX: &str = "__cluster_metadata-";
@@ -90,7 +91,7 @@ pub fn stored_spelling(given: &str, log_dirs: &[PathBuf]) -> String {
 
 /// Whether Kafka has run in this log directory. Ottla may have adopted it since.
 pub fn is_of_kafka(log_dir: &Path) -> bool {
-    let has = |name: &&str| log_dir.join(name).exists();
+    let has = |name: &&str| log_dir.join(name).is_there();
     let is_of_zookeeper = || KafkaIdentity::read(log_dir).is_ok_and(|found| found.uses_zookeeper);
     !has(&OWN) && (KAFKAS.iter().any(has) || existing_home(log_dir).is_some() || is_of_zookeeper())
 }

@@ -11,6 +11,7 @@ use crate::config::container::APACHE_CLUSTER_ID;
 use crate::config::{directory_history, kafka_folder, properties};
 use crate::types::BrokerId;
 use crate::types::id::{uuid_from_text, uuid_text};
+use crate::types::path_ext::PathExt;
 
 pub const FILE: &str = "meta.properties";
 
@@ -157,8 +158,9 @@ pub fn find_metadata(
     is_alone: bool,
     has_records: impl Fn(&Path) -> bool,
 ) -> Result<Metadata, MetaError> {
-    let has_log =
-        |directory: &Path| directory.join(QUORUM).join("CURRENT").is_file() && !directory.join(METADATA_LOST).exists();
+    let has_log = |directory: &Path| {
+        directory.join(QUORUM).join("CURRENT").is_there_as_file() && !directory.join(METADATA_LOST).is_there()
+    };
     if has_log(configured) {
         return Ok(Metadata::Here);
     }

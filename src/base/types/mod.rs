@@ -12,6 +12,7 @@ pub mod log_levels;
 pub mod log_limit;
 pub mod open_files;
 pub mod pace;
+pub mod path_ext;
 pub mod piece;
 pub mod placement;
 pub mod randomness;

@@ -21,6 +21,7 @@ use crate::config::container::APACHE_CLUSTER_ID;
 use crate::config::meta_properties::{self, MetaProperties};
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings, disk_full, kafka_folder};
 use crate::protocol::join::{Join, Past, Welcome};
+use crate::types::path_ext::PathExt;
 
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
 const VOTERS: &str = "controller.quorum.voters";
@@ -127,7 +128,7 @@ impl Clustering {
     }
 
     fn question(&self, config: &BrokerConfig) -> Join {
-        let has_metadata = self.directories.iter().any(|directory| directory.join(meta_properties::OWN).exists());
+        let has_metadata = self.directories.iter().any(|directory| directory.join(meta_properties::OWN).is_there());
         let past = match &self.meta {
             _ if self.note.has_joined || !self.note.controllers.is_empty() => Past::Joined,
             Some(meta) if has_metadata => Past::Used { directory_id: meta.directory_id.unwrap_or_default() },

@@ -139,7 +139,7 @@ pub(super) fn start(variables: &[String], environment: Vec<(String, String)>) ->
     } else {
         (is_for_ubuntu
             && image == ContainerImage::Apache
-            && !Path::new("/mnt/shared/config/server.properties").exists()
+            && !Path::new("/mnt/shared/config/server.properties").try_exists().unwrap_or(true)
             && !is_for_broker(&environment)
             && !sets_known_key(&environment))
         .then_some("/opt/ottla/ubuntu")
@@ -178,7 +178,8 @@ pub(super) fn configure(
     from_environment.load_environment(environment.clone())?;
     let image = from_environment.container_image();
     let own = mounted;
-    let mounted = mounted.filter(|path| path.exists());
+    // A file in a folder that this user cannot enter may be what closes the broker.
+    let mounted = mounted.filter(|path| path.try_exists().unwrap_or(true));
     let mut settings = Settings::default();
     if mounted.is_none() {
         super::allow_console_changes(&mut settings, &environment);
@@ -494,6 +495,18 @@ mod tests {
             keep_client_auth(variables(&[(variable, "none")]), &mut file).unwrap();
             assert_eq!(file.get(client_auth::KEY), Some("required"), "{variable}");
         }
+    }
+
+    #[test]
+    fn a_mounted_file_that_cannot_be_reached_is_not_left_out() {
+        let folder = tempfile::tempdir().unwrap();
+        // Root may enter any folder, but cannot follow this link.
+        let unreachable = folder.path().join("config");
+        std::os::unix::fs::symlink(&unreachable, &unreachable).unwrap();
+
+        let (mounted, output) = (unreachable.join("server.properties"), folder.path().join("out"));
+        let error = configure(Some(&mounted), None, &output, Vec::new()).unwrap_err().to_string();
+        assert!(error.contains("server.properties") && !output.exists(), "{error}");
     }
 
     #[test]

@@ -29,6 +29,7 @@ use crate::config::broker::broker_key;
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings, docs};
 use crate::tools::bench;
 use crate::tools::{self, Terminal, completions, man};
+use crate::types::path_ext::PathExt;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clustering::Clustering;
@@ -418,7 +419,7 @@ fn close(settings: &mut Settings, wanted: &Wanted) -> Result<(), String> {
     let folder = secure::data_folder(settings);
     let token = wanted.token.as_ref().map(|given| given.token(&folder, settings)).transpose()?;
     let token = token.as_deref();
-    let has_secrets = folder.join("secure/token").exists();
+    let has_secrets = folder.join("secure/token").is_there();
     let is_blank = token.is_some_and(secure::names_no_node);
 
     if !has_secrets && token.is_none() && !wanted.seeds.is_empty() {

@@ -29,6 +29,7 @@ use crate::config::meta_properties::{self, MetaProperties};
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings};
 use crate::security::dial::Dialer;
 use crate::types::BrokerId;
+use crate::types::path_ext::PathExt;
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -108,7 +109,7 @@ pub fn data_folder(settings: &Settings) -> PathBuf {
     let settings = if resolved.resolve().is_ok() { &resolved } else { settings };
     let folders = settings.get("log.dirs").or_else(|| settings.get("log.dir")).unwrap_or_default();
     let mut all = folders.split(',').map(|folder| kafka_folder::home_of(&absolute(folder.trim())));
-    let known = all.clone().find(|folder| folder.join("secure/token").exists());
+    let known = all.clone().find(|folder| folder.join("secure/token").is_there());
     known.or_else(|| all.next()).unwrap_or_default()
 }
 
@@ -125,7 +126,7 @@ fn identity_of_kafka(home: &Path) -> Option<MetaProperties> {
 pub fn check_not_forgotten(config: &BrokerConfig) -> Result<(), SecureError> {
     let mut folders = config.log_dirs().into_iter().map(|folder| folder.join("secure"));
     // A folder that this user cannot read may have a token. People delete the token to get new passwords.
-    let has = |folder: &Path, name: &str| folder.join(name).try_exists().unwrap_or_else(|_| folder.exists());
+    let has = |folder: &Path, name: &str| folder.join(name).try_exists().unwrap_or_else(|_| folder.is_there());
     let was_closed = |folder: &PathBuf| has(folder, "token") || has(folder, "librdkafka.properties");
     match folders.find(|folder| !config.has_authorizer() && was_closed(folder)) {
         Some(folder) => Err(SecureError::Forgotten(folder)),
@@ -230,7 +231,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>, is_clu
     let for_controllers = address(CONTROLLERS.0, &host);
     // A broker with records keeps its cluster and its id. If the file cannot be read, the start says so.
     let existing = meta_properties::read(folder).ok().flatten().or_else(|| identity_of_kafka(folder));
-    let is_unused = existing.is_none() && !folder.join(meta_properties::OWN).exists();
+    let is_unused = existing.is_none() && !folder.join(meta_properties::OWN).is_there();
     let last_run = fs::read_to_string(folder.join(meta_properties::LAST_RUN)).unwrap_or_default();
     let folder = folder.join("secure");
     let wrong = |path: &Path| {
@@ -293,7 +294,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>, is_clu
         let path = folder.join(name);
         match write(&path, text) {
             // The file of the last start has the same secrets. At worst its certificate lacks a new name.
-            Err(error) if is_disk_full(&error) && path.is_file() => {}
+            Err(error) if is_disk_full(&error) && path.is_there_as_file() => {}
             written => written.map_err(wrong(&path))?,
         }
         Ok(path.to_string_lossy().into_owned())

@@ -26,6 +26,8 @@ use crate::store::{Durability, Health, LogStore, PartitionRow, StoreAdmin, Store
 use crate::store::{continuity, spare};
 use crate::tools::progress::Progress;
 use crate::types::id::uuid_text;
+use crate::types::open_files::is_shortage;
+use crate::types::path_ext::PathExt;
 
 /// What a broker knows that older controllers do not (`node/retention_note.rs`, `node/lost_tails.rs`). A controller's
 /// note of the retention stays out: its backup has the metadata themselves.
@@ -237,11 +239,11 @@ fn mark_copies(originals: &[PathBuf], copies: &[PathBuf], notes: &[SavedNotes]) 
 fn may_be_from_different_times(paths: &[PathBuf]) -> bool {
     let may_lack_writes = |path: &PathBuf| {
         directory_history::Mark::LostWrites.is_in(path)
-            || path.join(meta_properties::LOST_END).exists()
+            || path.join(meta_properties::LOST_END).is_there()
             || directory_history::has_lost_power(path)
     };
     // A running broker raises the generations while they are read, so one look can be wrong.
-    let is_misfit = || (0..2).all(|_| directory_history::misfit(paths).is_some());
+    let is_misfit = || (0..2).all(|_| !matches!(directory_history::misfit(paths), Ok(None)));
     paths.len() > 1 && (paths.iter().any(may_lack_writes) || is_misfit())
 }
 
@@ -329,7 +331,7 @@ fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
                 truncated.display()
             );
         }
-        if to.join("secure").exists() {
+        if to.join("secure").is_there() {
             println!("{} has the passwords of this broker: keep it to yourself", to.display());
         }
     }
@@ -414,6 +416,7 @@ fn try_open(path: &Path, cut: Option<RepairOptions>) -> Result<Result<DiskStore,
     let (cut_damage, cut_unsaved) = (cut.is_some(), cut.is_some_and(|options| options.lose_records));
     match DiskStore::open(StoreOptions { cut_damage, cut_unsaved, has_kept_writes, ..StoreOptions::new(path) }) {
         Err(error @ (OpenError::InUse { .. } | OpenError::NewerFormat { .. })) => Err(error.to_string()),
+        Err(OpenError::Io { path, error }) if is_shortage(&error) => Err(OpenError::Io { path, error }.to_string()),
         opened => Ok(opened),
     }
 }
@@ -429,7 +432,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> Result<T, String> {
 
 /// Call it right after the store was opened, which moves the end mark back. Returns whether records are lost.
 fn report_lost_end(path: &Path, end_before: Option<u64>) -> bool {
-    let has_gone_back = backup::acknowledged_end(path) < end_before && path.join(meta_properties::LOST_END).exists();
+    let has_gone_back = backup::acknowledged_end(path) < end_before && path.join(meta_properties::LOST_END).is_there();
     let is_lost = has_gone_back && must_have_all_writes(path);
     if is_lost {
         println!(
@@ -491,7 +494,12 @@ fn show(path: &Path, broken: &[Broken], partitions: &[PartitionRow]) {
 
 fn repair(path: &Path, options: RepairOptions) -> Result<u8, String> {
     let end_before = backup::acknowledged_end(path);
-    let store = match try_open(path, None)? {
+    // A repair gives records up, and fences producers. One failed call is no reason for that.
+    let opened = match try_open(path, None)? {
+        Err(_) => try_open(path, None)?,
+        opened => opened,
+    };
+    let store = match opened {
         Ok(store) => store,
         Err(error) => return go_on_without(path, options, &error.to_string()),
     };
@@ -684,7 +692,7 @@ fn finish(
     if lost_writes {
         println!("{}: removed the lost writes.", path.display());
     }
-    let left = store.saved_runs().iter().filter(|saved| saved.path.exists()).count();
+    let left = store.saved_runs().iter().filter(|saved| saved.path.is_there()).count();
     if left > 0 {
         println!(
             "{left} files in {} have later records that the topics lack now. `ottla store salvage FOLDER` reads them.",
@@ -692,7 +700,7 @@ fn finish(
         );
     }
     let unindexed = path.join(crate::store::TRUNCATED).join(crate::store::check::UNINDEXED);
-    if unindexed.exists() {
+    if unindexed.is_there() {
         println!(
             "The files in {} may have records that the topics lack now. `ottla store salvage FOLDER` reads them.",
             unindexed.display()

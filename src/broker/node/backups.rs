@@ -23,6 +23,7 @@ use crate::replica::manager::newest_copies::Differences;
 use crate::store::moment;
 use crate::store::{Health, RecordStore, StoreAdmin};
 use crate::types::BrokerId;
+use crate::types::path_ext::PathExt;
 
 /// The format version of 0.2.0, which starts a moved folder at once.
 const FORMAT_OF_0_2: u8 = 6;
@@ -40,7 +41,7 @@ const PAUSE_FACTOR: u32 = 20;
 /// When the directories are from different times, or one is an incomplete copy of a backup.
 pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> Result<(), NodeError> {
     let lack = directories.iter().find_map(|directory| backup_manifest::lack(directory));
-    let problem = lack.or_else(|| directory_history::misfit(directories));
+    let problem = lack.or(directory_history::misfit(directories)?);
     let is_overruled = problem.is_some() && Overrule::Partial.ask(config);
     match (problem, is_overruled) {
         (Some(problem), false) => {
@@ -57,7 +58,7 @@ pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> R
     }
 
     for path in directories {
-        if is_overruled && path.join(OWN).exists() {
+        if is_overruled && path.join(OWN).is_there() {
             overrules::put(Mark::LostWrites, path, true);
         }
         if super::last_run::is_copy(path)

@@ -31,6 +31,7 @@ use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN};
 use crate::config::{BrokerConfig, ConfigError, DeclaredTopic, TopicConfig, bootstrap, directory_history};
 use crate::peers::leader::Caller;
 use crate::types::blocking::may_block;
+use crate::types::path_ext::PathExt;
 
 /// Has the [`Declarations`] of this node's last start.
 const NOTE: &str = "declared-topics.json";
@@ -76,7 +77,7 @@ pub(super) struct Declared {
 impl Declared {
     /// Call it before this start writes to the log directories.
     pub fn read(config: &BrokerConfig) -> Result<Self, ConfigError> {
-        let is_new_node = !config.log_dirs().iter().any(|directory| directory.join(LAST_RUN).exists());
+        let is_new_node = !config.log_dirs().iter().any(|directory| directory.join(LAST_RUN).is_there());
         let topics = declared(config)?;
         Ok(Self { topics, may_be_edited: !is_new_node && !is_file_older_than_last_start(config) })
     }

@@ -27,6 +27,7 @@ use crate::config::meta_properties::{
 };
 use crate::replica::ReplicaManager;
 use crate::store::{Health, continuity, disk};
+use crate::types::path_ext::PathExt;
 
 /// How often the log directories are looked at.
 const LOOK: Duration = Duration::from_millis(250);
@@ -39,7 +40,7 @@ fn whole_since(directory: &Path) -> Vec<Uuid> {
     let last = fs::read_to_string(directory.join(LAST_RUN)).ok();
     let last = last.as_deref().map(str::trim);
     let has_stopped = last == Some(STOPPED);
-    if directory.join(REPAIRED).exists() || !(has_stopped || boot_id().is_none_or(|now| last == Some(&now))) {
+    if directory.join(REPAIRED).is_there() || !(has_stopped || boot_id().is_none_or(|now| last == Some(&now))) {
         return Vec::new();
     }
     let path = directory.join(LAST_REGISTRATION);
@@ -129,7 +130,7 @@ fn has_other_inode(directory: &Path) -> bool {
 
 /// Whether `ottla store repair` may have cut records out since the last registration.
 pub fn was_repaired(directory: &Path) -> bool {
-    directory.join(REPAIRED).exists()
+    directory.join(REPAIRED).is_there()
 }
 
 /// The registration makes the quorum forget a missing directory, and the broker names the missing replicas only after
@@ -159,14 +160,14 @@ pub fn begin_all(
     let is_older = directories.iter().any(|directory| whole_since(directory) == [ANY_REGISTRATION]);
     let mut found = Vec::with_capacity(log_dirs.len());
     for directory in directories {
-        let has_files = || directory.join(LAST_RUN).exists() || directory.join(LAST_REGISTRATION).exists();
+        let has_files = || directory.join(LAST_RUN).is_there() || directory.join(LAST_REGISTRATION).is_there();
         let whole_since = match is_older && !has_files() {
             true => vec![ANY_REGISTRATION],
             false if needs_proof && is_kill_unproven(directory) => {
                 tracing::info!(directory = %directory.display(), "nothing proves that this directory has not gone back to a snapshot, so the unclean shutdown counts as a power failure");
                 Vec::new()
             }
-            false if directory.join(LOST_END).exists() || Mark::LostDirectory.is_in(directory) => Vec::new(),
+            false if directory.join(LOST_END).is_there() || Mark::LostDirectory.is_in(directory) => Vec::new(),
             false => whole_since(directory),
         };
         begin(directory, incarnation, &whole_since);
@@ -219,7 +220,7 @@ fn remove_mark(directory: &Path, name: &str) {
 /// Calls [`end`] for the directories whose records this run has served. The others may still have the only sign of a
 /// power failure or a restore: one that was mounted too late, or those of a broker that has run as a controller only.
 pub(super) fn end_all(config: &BrokerConfig, online: &[PathBuf]) {
-    let is_brokers = |directory: &Path| directory.join(LAST_REGISTRATION).exists() || disk::has_records(directory);
+    let is_brokers = |directory: &Path| directory.join(LAST_REGISTRATION).is_there() || disk::has_records(directory);
     let is_served = |directory: &Path| config.is_broker() || !is_brokers(directory);
     for directory in directories(config).iter().filter(|one| online.contains(one) && is_served(one)) {
         end(directory);
@@ -263,7 +264,7 @@ pub fn suspect(directory: &Path) {
 
 pub(super) fn forget_registrations(directory: &Path, waits: bool) {
     // Without this file, its volume is not mounted.
-    if directory.join(meta_properties::FILE).is_file() && !note(directory, LAST_REGISTRATION, &[], waits) {
+    if directory.join(meta_properties::FILE).is_there_as_file() && !note(directory, LAST_REGISTRATION, &[], waits) {
         // This works on a full disk, too. Without the file, the directory counts as one that lacks records.
         let _ = fs::remove_file(directory.join(LAST_RUN));
     }

@@ -43,6 +43,7 @@ use crate::status::shared_addresses::{DIFFERENT_ADDRESSES, shared_addresses};
 use crate::store::{Health, RecordStore, disk};
 use crate::types::BrokerId;
 use crate::types::id::{uuid_from_text, uuid_text};
+use crate::types::path_ext::PathExt;
 use crate::types::time::SharedClock;
 
 /// The folder of the quorum's log, in the metadata directory.
@@ -102,7 +103,7 @@ const LOG_OWNER: &str = ".quorum";
 /// The directory's id. It gets a new one if the quorum's log was deleted: without the log, the voter must not come back under its old identity.
 fn id_of_log(directory: &Path, id: Uuid) -> Result<Uuid, MetaError> {
     let is_owner = owns_log(directory, id)?;
-    if !is_owner || directory.join(QUORUM_FOLDER).exists() {
+    if !is_owner || directory.join(QUORUM_FOLDER).is_there() {
         return Ok(id);
     }
     warn!(directory = %directory.display(), "the quorum's log was deleted: this controller comes back as a new voter");
@@ -151,7 +152,7 @@ pub(super) fn is_alone(config: &BrokerConfig) -> bool {
 fn has_joined(config: &BrokerConfig) -> Result<bool, NodeError> {
     let directories = config.log_dirs();
     Ok(ClusterNote::find(&directories)?.is_some_and(|note| note.has_joined)
-        || directories.iter().any(|directory| directory.join(meta_properties::JOINED).exists()))
+        || directories.iter().any(|directory| directory.join(meta_properties::JOINED).is_there()))
 }
 
 fn address(address: &HostPort) -> String {

@@ -21,6 +21,7 @@ use crate::cluster::{ClusterError, MetadataImage};
 use crate::config::directory_history::{self, unfinished};
 use crate::store::spare;
 use crate::types::blocking::may_block;
+use crate::types::path_ext::PathExt;
 
 const PAUSE: Duration = Duration::from_millis(50);
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -109,7 +110,7 @@ fn copy_of(file: &str) -> String {
 fn read_file_or_copy<T: DeserializeOwned>(path: &Path, copy: &Path) -> io::Result<Option<T>> {
     match read_file(path) {
         Ok(None) => Ok(read_file(copy).unwrap_or(None)),
-        Err(error) if !unfinished(copy).exists() => {
+        Err(error) if !unfinished(copy).is_there() => {
             let note = read_file(copy).unwrap_or(None);
             if note.is_some() {
                 warn!(%error, file = %path.display(), "cannot read a note of the metadata, so its copy counts");
@@ -231,7 +232,7 @@ async fn write<N: Note>(directory: PathBuf, image: Arc<MetadataImage>, is_retry:
         let note = N::of(&image);
         let files = [N::FILE.to_owned(), copy_of(N::FILE)];
         let mut paths = files.iter().map(|file| path_in(&directory, file));
-        if note.is_empty() && !paths.any(|path| path.exists() || unfinished(&path).exists()) {
+        if note.is_empty() && !paths.any(|path| path.is_there() || unfinished(&path).is_there()) {
             return Ok(());
         }
 

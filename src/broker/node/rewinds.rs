@@ -17,6 +17,7 @@ use crate::config::directory_history::{self, Mark};
 use crate::config::meta_properties::LOST_END;
 use crate::replica::Partition;
 use crate::types::blocking::may_block;
+use crate::types::path_ext::PathExt;
 
 const FENCES: [(Mark, Rewind); 2] =
     [(Mark::FencesAfterPowerFailure, Rewind::Unsynced), (Mark::FencesAfterRestore, Rewind::Whole)];
@@ -77,7 +78,7 @@ fn may_have_lost_end(path: &Path, needs_proof: bool) -> bool {
         note("");
         return true;
     }
-    if file.exists() {
+    if file.is_there() {
         return needs_proof || !fs::read_to_string(&file).is_ok_and(|cause| cause == UNPROVEN_KILL);
     }
 
@@ -203,7 +204,7 @@ pub(super) async fn wait_for_fences(broker: &Broker, rewind: Rewind) {
 /// For a disk that takes no new file. The signs of the rewind are about to be removed, so one can become the mark.
 fn rename_sign(directory: &Path, mark: Mark) {
     let signs = [Mark::Restored.path_in(directory), Mark::LostWrites.path_in(directory), directory.join(LOST_END)];
-    let Some(sign) = signs.iter().find(|sign| sign.exists()) else { return };
+    let Some(sign) = signs.iter().find(|sign| sign.is_there()) else { return };
 
     let sync = |()| File::open(directory.join(directory_history::FOLDER))?.sync_all();
     if let Err(error) = fs::rename(sign, mark.path_in(directory)).and_then(sync) {

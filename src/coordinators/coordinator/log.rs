@@ -131,8 +131,8 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     }
 
     /// When this broker adopted the partition from Kafka, if it did.
-    fn adopted_at_ms(&self, _partition: i32) -> Option<i64> {
-        None
+    fn adopted_at_ms(&self, _partition: i32) -> Result<Option<i64>, LoadError> {
+        Ok(None)
     }
 
     /// The shard has recorded [`LoadChunk::has_unrecorded_loss`], and that is committed.

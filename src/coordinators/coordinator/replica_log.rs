@@ -121,10 +121,12 @@ impl CoordinatorLog for ReplicaLog {
         !self.partition(partition, ANY_EPOCH).is_ok_and(|found| found.leadership().replicas <= 1)
     }
 
-    fn adopted_at_ms(&self, partition: i32) -> Option<i64> {
-        let topic_id = self.quorum_leader.cluster.image().topic_id(self.topic)?;
-        let place = self.replicas.partition(topic_id, partition)?.log().place();
-        rows::read(&*place.store, place.local_id).ok()?.number(rows::ADOPTED_AT)
+    fn adopted_at_ms(&self, partition: i32) -> Result<Option<i64>, LoadError> {
+        let topic_id = self.quorum_leader.cluster.image().topic_id(self.topic);
+        let Some(found) = topic_id.and_then(|id| self.replicas.partition(id, partition)) else { return Ok(None) };
+        let place = found.log().place();
+        let rows = rows::read(&*place.store, place.local_id).map_err(|error| LoadError::Storage(error.to_string()))?;
+        Ok(rows.number(rows::ADOPTED_AT))
     }
 
     fn note_recorded_loss(&self, partition: i32) {

@@ -567,7 +567,7 @@ impl<S: Shard> Worker<S> {
         if let Some(end_offset) = self.log.end_offset(self.partition) {
             self.shard.reached_end(end_offset);
         }
-        if let Some(at_ms) = self.log.adopted_at_ms(self.partition) {
+        if let Some(at_ms) = self.log.adopted_at_ms(self.partition)? {
             self.shard.adopted(at_ms);
         }
         Ok(true)

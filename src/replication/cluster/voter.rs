@@ -163,7 +163,7 @@ impl Voter {
         rollback::give_up_leadership(&*store, member)?;
         let (feed, snapshots) = (Arc::new(Feed::default()), Snapshots::new(store.clone()));
         let machine = StateMachine::open(snapshots.clone(), publisher.clone(), feed.clone());
-        let was_second = is_alone && was_second(&*store);
+        let was_second = is_alone && was_second(&*store).map_err(|error| failed(&error))?;
         let catch_up = CatchUp::new(store.last_entry().map_err(|error| failed(&error))?.map_or(0, |(index, _)| index));
         let log = LogStore::open(store.clone(), snapshots.saved()).map_err(|error| failed(&error))?;
         let cluster_id = network.cluster_id.clone();

@@ -24,6 +24,7 @@ use crate::log::{LogError, PartitionLog};
 use crate::store::{Health, TRUNCATED};
 use crate::types::blocking::may_block;
 use crate::types::limits::RUN_TARGET_BYTES;
+use crate::types::path_ext::PathExt;
 use crate::types::topic_name::is_internal;
 
 /// For records that count as committed, unless their topic allows unclean elections. Either a person has elected
@@ -145,7 +146,7 @@ async fn write_tail(
     let name = format!("{TRUNCATED}/{topic}-{index}/{:020}.{epoch}", offsets.start);
     let may_be_needed = !is_copied_anew && !partition.config().unclean_leader_election_enable;
     // An earlier attempt may have found the tail too long.
-    let was_committed = was_committed || may_block(|| log_dir.join(format!("{name}{KEPT}")).exists());
+    let was_committed = was_committed || may_block(|| log_dir.join(format!("{name}{KEPT}")).is_there());
     let must_stay = was_committed && may_be_needed;
     let ending = if must_stay { KEPT } else { ".log" };
 
@@ -253,10 +254,10 @@ fn free_path(log_dir: &Path, name: &str, ending: &str) -> Option<PathBuf> {
 fn free_path_since(log_dir: &Path, name: &str, ending: &str, since: SystemTime) -> Option<PathBuf> {
     let mut path = log_dir.join(format!("{name}{ending}"));
     let mut number = 1;
-    while ending == KEPT
-        && let Ok(found) = fs::metadata(&path)
-    {
-        if found.len() == 0 {
+    while ending == KEPT && path.is_there() {
+        if let Ok(found) = fs::metadata(&path)
+            && found.len() == 0
+        {
             let age = found.modified().ok().filter(|at| *at >= since).and_then(|at| at.elapsed().ok());
             return age.is_none_or(|age| age >= RETRY_AFTER).then_some(path);
         }
@@ -378,7 +379,7 @@ pub(super) fn has_kept_files(root: &Path) -> io::Result<bool> {
 
     for folder in fs::read_dir(root)? {
         let folder = folder?.path();
-        if !folder.is_dir() {
+        if !folder.is_there_as_folder() {
             continue;
         }
         for file in fs::read_dir(folder)? {
@@ -397,7 +398,7 @@ pub(super) fn has_kept_files(root: &Path) -> io::Result<bool> {
 /// A folder cannot be read, or a file cannot be deleted.
 pub fn remove_old(log_dir: &Path, now: SystemTime, delay_of: impl Fn(&str) -> Duration) -> io::Result<()> {
     let root = log_dir.join(TRUNCATED);
-    if !root.is_dir() {
+    if !root.is_there_as_folder() {
         return Ok(());
     }
 

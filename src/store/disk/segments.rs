@@ -15,6 +15,7 @@ use crate::io::borrowed::{LIST, Paths, read_lent_paths};
 use crate::reclaim::adoption::{Adoption, SegmentRows};
 use crate::reclaim::mover::{Moved, WriterLink};
 use crate::types::limits::RUN_TARGET_BYTES;
+use crate::types::path_ext::PathExt;
 use crate::write::file_manager::remove_file;
 use crate::{AdoptedLog, Segment, StoreError};
 
@@ -75,7 +76,7 @@ impl DiskStore {
         let listed = read_lent_paths(folder).map_err(|error| self.failed(&error))?;
         for (file_id, _) in self.shared.reader.segments() {
             let name = file_name(file_id);
-            if !listed.contains_key(&name) && !folder.join("records").join(&name).exists() {
+            if !listed.contains_key(&name) && !folder.join("records").join(&name).is_there() {
                 let what = format!(
                     "it does not say where the segment {name} is. Put this file back, or give the records up with `ottla store repair`"
                 );

@@ -13,6 +13,7 @@ use std::path::Path;
 use crate::folder::{BALLAST, PROPERTIES, SPOOL, lock, take_clean_stop};
 use crate::format::record_file::{FileKind, file_id_of, file_name};
 use crate::io::{BLOCK_BYTES, space_of};
+use crate::types::path_ext::PathExt;
 
 /// With the dot, no version takes it for somebody else's file.
 const SPARE: &str = ".spare";
@@ -168,7 +169,7 @@ fn open(directory: &Path) -> io::Result<(File, u64)> {
 fn free_unwritten(directory: &Path) -> io::Result<()> {
     let records = directory.join("records");
     // The start writes a spool's records into that space, and then removes the spool.
-    if !directory.join(PROPERTIES).exists() || records.join(SPOOL).exists() {
+    if !directory.join(PROPERTIES).is_there() || records.join(SPOOL).is_there() {
         return Ok(());
     }
     let _locked = lock(directory).map_err(io::Error::other)?;

@@ -31,6 +31,7 @@ use crate::io::borrowed::{self, Paths};
 use crate::io::errors::is_loss;
 use crate::io::{BLOCK_BYTES, Disk, Folder, Through, sync_folder};
 use crate::reclaim::spare;
+use crate::types::path_ext::PathExt;
 use crate::write::end_mark::EndMark;
 use crate::write::spool::replay;
 use bad_sectors::{Copied, copy_from_device, copy_whole};
@@ -115,7 +116,7 @@ pub fn back_up_all(
     mark: MarkRestored,
     finish: impl FnOnce(&[PathBuf]) -> io::Result<()>,
 ) -> io::Result<Vec<Saved>> {
-    if let Some(Place { to, .. }) = places.iter().find(|place| place.to.exists()) {
+    if let Some(Place { to, .. }) = places.iter().find(|place| place.to.is_there()) {
         return Err(io::Error::other(format!("{} exists already; name a new folder", to.display())));
     }
     let each =

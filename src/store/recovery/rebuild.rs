@@ -19,6 +19,7 @@ use crate::io::errors::tells_of_loss;
 use crate::io::{Disk, Through, sync_folder};
 use crate::options::StoreOptions;
 use crate::reclaim::spare;
+use crate::types::path_ext::PathExt;
 
 /// An index of up to this size is read completely before the store opens. Larger ones are read in the background, and damage is repaired at the next start.
 const CHECKED_BYTES: u64 = 32 * 1024 * 1024;
@@ -33,7 +34,7 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
     let mut may_be_current = false;
     let why = match damaged_index(&options.path) {
         Some(why) => why,
-        None if !path.join("CURRENT").exists() => "it is missing".to_owned(),
+        None if !path.join("CURRENT").is_there() => "it is missing".to_owned(),
         None => match open_checked(options, store_id) {
             Ok(index) if index.is_past_checkpoint()? => "RocksDB has flushed it by itself".to_owned(),
             Ok(index) if fits(&index, disk)? => {
@@ -55,7 +56,7 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
     let begun = Instant::now();
     let is_made = match make_again(options, store_id, disk, usable_sequence) {
         // A full disk must not keep the other records from being served. But an outdated index would replace its copy.
-        Err(error) if may_be_current && path.join("CURRENT").exists() => {
+        Err(error) if may_be_current && path.join("CURRENT").is_there() => {
             tracing::warn!(path = %path.display(), %error, "cannot compare the index with its copy");
             remove_folder(&options.path.join(UNFINISHED)).map_err(|error| failed(&path, &error))?;
             false
@@ -63,7 +64,7 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
         made => made.map_err(|error| failed(&path, &error))?,
     };
     if !is_made
-        && !path.join("CURRENT").exists()
+        && !path.join("CURRENT").is_there()
         && !record_files(disk).map_err(|error| failed(&path, &error))?.is_empty()
     {
         // An empty index looks like a new one at the next start.

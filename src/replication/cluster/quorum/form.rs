@@ -22,7 +22,7 @@ use super::raft::network::{Network, TransportError};
 use super::raft::{MemberId, Raft};
 use crate::cluster::Founding;
 use crate::cluster::metadata::format::encode;
-use crate::cluster::quorum::storage::{QuorumSlot, QuorumStorage, QuorumWrite};
+use crate::cluster::quorum::storage::{QuorumSlot, QuorumStorage, QuorumStoreError, QuorumWrite};
 use crate::store::Durability;
 use crate::types::BrokerId;
 use crate::types::task::JoinSet;
@@ -396,9 +396,9 @@ impl Founder {
         }
     }
 
-    /// Whether the last run has ended because of another quorum.
+    /// Whether the last run has ended because of another quorum. In doubt, a moment of listening does no harm.
     fn was_elsewhere(&self) -> bool {
-        was_second(&*self.store)
+        was_second(&*self.store).unwrap_or(true)
     }
 
     async fn listen_again(&self) -> Result<(), String> {
@@ -524,7 +524,7 @@ pub(crate) fn lost_metadata(node_id: BrokerId) -> String {
 }
 
 /// Whether the quorum that a store is of was found to be the second one of its cluster.
-pub(crate) fn was_second(store: &dyn QuorumStorage) -> bool {
+pub(crate) fn was_second(store: &dyn QuorumStorage) -> Result<bool, QuorumStoreError> {
     let nothing = encode(&"").unwrap_or_default();
-    store.slot(QuorumSlot::SecondQuorum).is_ok_and(|slot| slot.is_some_and(|bytes| bytes != nothing))
+    Ok(store.slot(QuorumSlot::SecondQuorum)?.is_some_and(|bytes| bytes != nothing))
 }

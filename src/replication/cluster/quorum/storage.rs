@@ -32,6 +32,7 @@ use crate::store::spare;
 use crate::store::stall::StallTimer;
 use crate::store::{PREALLOCATED_BYTES, tells_of_loss, tells_of_shortage};
 use crate::types::open_files::check_descriptors;
+use crate::types::path_ext::PathExt;
 use torn::{Faults, Found};
 
 const ENTRY: u8 = b'e';
@@ -240,7 +241,7 @@ impl DiskQuorumStore {
         };
 
         let accepted = path.join(sync_mark::ACCEPTED);
-        if accepted.exists() {
+        if accepted.is_there() {
             store.mark_restored()?;
             let failed = |error| QuorumStoreError::Open {
                 path: path.to_owned(),
@@ -272,7 +273,13 @@ impl DiskQuorumStore {
             true => Err(QuorumStoreError::LostWrites { path: path.to_owned() }),
             false => Ok(()),
         };
-        let found = sync_mark::recoverable(path);
+        let found = match sync_mark::recoverable(path) {
+            // The next step could succeed, and would remove the signs of a gap.
+            Err(error) if error.kind() == ErrorKind::IOError && path.join("CURRENT").is_there() => {
+                return Err(failed(error.into_string()));
+            }
+            found => found.ok(),
+        };
         found.as_ref().map(|found| check(found.last)).transpose()?;
 
         cut(Faults::BeforeOtherWrites)?;

@@ -21,6 +21,7 @@ use crate::log::partition_log::Standing;
 use crate::replica::rows;
 use crate::store::{Durability, LocalId, LogStore, PartitionRow, RecordStore, StoreError, Write, spare};
 use crate::types::TopicIdPartition;
+use crate::types::path_ext::PathExt;
 
 const FILE: &str = "newest-copies.json";
 /// The free space that writing it needs, and more for each entry.
@@ -262,7 +263,7 @@ impl NoteFile {
 /// `None` for a file that cannot be read. One intact file is enough.
 fn read_all(directories: BTreeSet<&Path>) -> Result<Vec<(&Path, Option<Versions>)>, StoreError> {
     let all: Vec<_> = directories.into_iter().map(|directory| (directory, read(directory))).collect();
-    let has_intact = all.iter().any(|(directory, notes)| notes.is_ok() && path_in(directory).exists());
+    let has_intact = all.iter().any(|(directory, notes)| notes.is_ok() && path_in(directory).is_there());
 
     let tolerate = |(directory, notes): (_, Result<_, StoreError>)| match notes {
         Err(error) if has_intact => {

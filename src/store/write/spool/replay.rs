@@ -13,6 +13,7 @@ use crate::format::new_file::aligned;
 use crate::format::walk::OnLoss;
 use crate::io::errors::is_loss;
 use crate::io::{BLOCK_BYTES, Disk, Through, WriteMode};
+use crate::types::path_ext::PathExt;
 use crate::write::end_mark::EndMark;
 
 /// Writes what the spool has to the record files. The caller has locked the log directory `path`. It can be repeated
@@ -115,7 +116,7 @@ pub(crate) fn is_lost(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
 
 /// Whether this folder of record files has a spool.
 pub(crate) fn is_in(records: &Path) -> bool {
-    records.join(SPOOL).exists()
+    records.join(SPOOL).is_there()
 }
 
 /// The spool in this folder of record files, if there is one.

@@ -4,7 +4,7 @@
 //! if the older log is short or missing, and its sequence number is then that of the newer one. So each write deletes
 //! the key of the write before it, and puts its own. Where writes are missing, a second key is left.
 
-use rocksdb::{DB, Direction, IteratorMode, WriteBatch};
+use rocksdb::{DB, Direction, ErrorKind, IteratorMode, WriteBatch};
 use std::path::Path;
 use std::{fs, io};
 
@@ -52,24 +52,34 @@ pub fn begin(db: &DB) -> Result<(), rocksdb::Error> {
 
 /// Renames the logs that follow a gap, so that the store opens as it was before it. Raft cannot use a log with a hole.
 pub fn set_later_logs_aside(folder: &Path) -> io::Result<()> {
-    let has_gap = || sync_mark::recoverable(folder).is_some_and(|found| found.gap_after.is_some());
+    let has_gap = || match sync_mark::recoverable(folder) {
+        Err(error) if error.kind() == ErrorKind::IOError => Err(io::Error::other(error)),
+        found => Ok(found.is_ok_and(|found| found.gap_after.is_some())),
+    };
     let aside = |log: &Path| log.with_extension("after-gap");
-    if !has_gap() {
+    if !has_gap()? {
         return Ok(());
     }
 
-    let logs = sync_mark::logs(folder)?;
-    for log in logs.iter().rev() {
-        fs::rename(log, aside(log))?;
-        if !has_gap() {
+    let mut renamed = Vec::new();
+    let mut gap_stays = Ok(true);
+    for log in sync_mark::logs(folder)?.into_iter().rev() {
+        fs::rename(&log, aside(&log))?;
+        gap_stays = has_gap();
+        if let Ok(false) = gap_stays {
             tracing::warn!(file = %log.display(), "writes before this log of the quorum are missing, so it is set aside");
             return fs::File::open(folder)?.sync_all();
         }
+        renamed.push(log);
+        if gap_stays.is_err() {
+            break;
+        }
     }
 
-    // An older version has gone on with the gap, so it is in the tables.
-    logs.iter().try_for_each(|log| fs::rename(aside(log), log))?;
-    fs::File::open(folder)?.sync_all()
+    // Without an error, an older version has gone on with the gap, so it is in the tables.
+    renamed.iter().rev().try_for_each(|log| fs::rename(aside(log), log))?;
+    fs::File::open(folder)?.sync_all()?;
+    gap_stays.map(drop)
 }
 
 #[cfg(test)]

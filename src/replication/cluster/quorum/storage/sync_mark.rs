@@ -40,14 +40,14 @@ pub struct Recoverable {
 }
 
 /// This changes no file, so people can still put a missing one back.
-pub fn recoverable(folder: &Path) -> Option<Recoverable> {
+pub fn recoverable(folder: &Path) -> Result<Recoverable, rocksdb::Error> {
     let mut options = super::options();
     options.create_if_missing(false);
     options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
-    let db = DB::open_for_read_only(&options, folder, false).ok()?;
+    let db = DB::open_for_read_only(&options, folder, false)?;
 
-    let ends = super::gaps::ends(&db).unwrap_or_default();
-    Some(Recoverable { last: db.latest_sequence_number(), gap_after: ends.first().copied().filter(|_| ends.len() > 1) })
+    let ends = super::gaps::ends(&db)?;
+    Ok(Recoverable { last: db.latest_sequence_number(), gap_after: ends.first().copied().filter(|_| ends.len() > 1) })
 }
 
 /// If the log was deleted or emptied under a running store, only the memory has its writes. A flush saves them, and
