@@ -203,8 +203,11 @@ def test_no_acknowledged_record_is_lost(name: str, tmp_path: pathlib.Path) -> No
         adopt_on_all(site, "--back")
         go_on_with_kafka(site, ledger)
 
-        with site.ottla():
+        with site.ottla() as processes:
             check(site, ledger)
+            if site.kind.nodes > 1 and not site.kind.zookeeper:
+                # Otherwise a controller that misses the second way back could be elected.
+                assert all("has gone back before" in process.log() for process in processes)
             adopt_on_all(site, "--finish")
             check(site, ledger)
         with site.ottla():

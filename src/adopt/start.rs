@@ -11,11 +11,12 @@ use super::folder::{
 use super::guards::{self, Guards};
 use super::histories::{self, BRING_BACK, Ends, HALF_BACK};
 use super::records::side_files::CLEAN_STOP;
-use super::{AdoptError, Plan, borrowed, defaults, failed, now_ms, overrides, progress, records, refuse};
+use super::{AdoptError, Plan, borrowed, defaults, failed, kraft, now_ms, overrides, progress, records, refuse};
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::{self, MetaProperties};
+use crate::types::path_ext::PathExt;
 
 pub(super) const WAY_BACK: &str = "Kafka's files stay as they are. To go back, stop the clients and Ottla, run `ottla adopt --back`, and start Kafka. \
     Without that command, Kafka goes on from the swap, and Ottla's folder holds the space of old segments until you remove it. When you are sure, run `ottla adopt --finish`: until then, deleting adopted records frees no space";
@@ -208,7 +209,21 @@ impl Adopted {
         if let Some(why) = (Guards { has_acls: !image.acls().is_empty(), ..Guards::default() }).missing_in(config) {
             return refuse(why);
         }
+        self.bar_second_trial(inheritance)?;
         self.note_serving()
+    }
+
+    /// After an earlier way back, Kafka's log has higher epochs than the next way back can write. So a controller that
+    /// missed `--back` could be elected, and would bring back the metadata from before this trial.
+    fn bar_second_trial(&self, inheritance: &Inheritance) -> Result<(), AdoptError> {
+        let has_gone_back = i64::from(inheritance.position.0) >= kraft::write::FIRST_EPOCH;
+        if has_gone_back && states(&self.folders)?.iter().any(|state| !state.is_alone) {
+            self.folders.iter().try_for_each(Folder::raise_lasting_barrier)?;
+            warn!(
+                "Kafka cannot start on this node until `ottla adopt --back` has run here, because this cluster has gone back before"
+            );
+        }
+        Ok(())
     }
 
     /// Whether Kafka has not stopped cleanly, so that a power failure may have taken records that other brokers have.
@@ -219,7 +234,7 @@ impl Adopted {
         };
         let has_replicas = self.inheritance.iter().flat_map(|inheritance| &inheritance.records).any(is_replicated);
         let mut with_records = self.folders.iter().filter(|folder| config.log_dirs().contains(&folder.home));
-        has_replicas && with_records.any(|folder| !folder.path.join(CLEAN_STOP).exists())
+        has_replicas && with_records.any(|folder| !folder.path.join(CLEAN_STOP).is_there())
     }
 
     fn note_serving(&self) -> Result<(), AdoptError> {

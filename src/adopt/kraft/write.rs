@@ -26,7 +26,7 @@ const CONTROL_SNAPSHOT_HEADER: i16 = 3;
 const CONTROL_KRAFT_VERSION: i16 = 5;
 
 /// Above the epochs of Kafka's earlier log, which a node has kept if it has not gone back.
-const FIRST_EPOCH: i64 = 1 << 24;
+pub(crate) const FIRST_EPOCH: i64 = 1 << 24;
 /// Kafka's own elections go on from here. If one had the epoch of a written log, Raft would take two logs for the same.
 /// It leaves room for 16 million elections.
 const ELECTION_EPOCH: i64 = (1 << 31) - (1 << 24);
