@@ -8,6 +8,7 @@ import time
 from typing import Any
 
 from deposed import LONG_SESSIONS, REQUEST_TIMED_OUT, add_offsets, begin, committed, end
+from losses import create
 from nodes import Cluster, Node, pause, resume, tool, until
 from quorum import leader, until_known
 from raw_batches import ask, send
@@ -149,6 +150,11 @@ def test_a_paused_node_drops_the_overdue_deletion_of_a_client_that_has_left() ->
         assert "records" in tool("topics", "--list", node=node).split()
 
 
+def offset_commit(producer: dict[str, Any], offset: int) -> dict[str, Any]:
+    partitions = [{"PartitionIndex": 0, "CommittedOffset": offset}]
+    return producer | {"GroupId": "readers", "Topics": [{"Name": "records", "Partitions": partitions}]}
+
+
 def test_an_overdue_request_of_a_producer_does_not_count_for_its_next_transaction() -> None:
     """Older clients keep their epoch, so nothing in the request says which transaction it is for."""
     with Cluster(voters=1) as cluster:
@@ -159,16 +165,13 @@ def test_an_overdue_request_of_a_producer_does_not_count_for_its_next_transactio
         producer = begin(node)
         until("the transaction is open", lambda: add_offsets(node, producer) == 0)
 
-        def offset_commit(offset: int) -> dict[str, Any]:
-            return producer | {"GroupId": "readers", "Topics": [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": offset}]}]}
-
         def commit_offset(offset: int) -> int:
-            return int(ask(node, "TxnOffsetCommit", 2, offset_commit(offset))["Topics"][0]["Partitions"][0]["ErrorCode"])
+            return int(ask(node, "TxnOffsetCommit", 2, offset_commit(producer, offset))["Topics"][0]["Partitions"][0]["ErrorCode"])
 
         # Each request waits behind a fetch, which ends with the topic's first record.
         fetched = [{"Topic": "records", "Partitions": [{"Partition": 0, "FetchOffset": 0, "PartitionMaxBytes": 1000}]}]
         fetch = {"ReplicaId": -1, "MaxWaitMs": 60_000, "MinBytes": 1, "MaxBytes": 1000, "SessionEpoch": -1, "Topics": fetched}
-        for api, request in (("TxnOffsetCommit", offset_commit(100)), ("EndTxn", producer | {"Committed": False})):
+        for api, request in (("TxnOffsetCommit", offset_commit(producer, 100)), ("EndTxn", producer | {"Committed": False})):
             with contextlib.closing(Connection(node.bootstrap)) as connection:
                 connection.send("Fetch", 8, fetch)
                 connection.send(api, 2, request)
@@ -183,6 +186,31 @@ def test_an_overdue_request_of_a_producer_does_not_count_for_its_next_transactio
         assert end(node, producer) == 0
         until("the offset is visible", lambda: committed(node)[1] not in (None, -1))
         assert committed(node) == (0, 1)
+
+
+def test_offsets_that_wait_for_their_verification_are_dropped_when_their_producer_leaves() -> None:
+    """They would be verified again, perhaps for its next transaction."""
+    with Cluster(voters=1, outside=1, settings=LONG_SESSIONS) as cluster:
+        of_groups, of_transactions = cluster.nodes.values()
+        for topic, replica in (("records", "1"), ("__consumer_offsets", "1"), ("__transaction_state", "2")):
+            create(of_groups, topic, replica, "--config", "min.insync.replicas=1")
+        until("the groups are loaded", lambda: committed(of_groups) == (0, -1))
+        producer = begin(of_transactions)
+        until("the transaction is open", lambda: add_offsets(of_transactions, producer) == 0)
+
+        pause(of_transactions)
+        until("all its threads stand still", lambda: is_stopped(of_transactions))
+        # Nothing shows that the request has begun, that its connection has ended, or that it is dropped.
+        with contextlib.closing(Connection(of_groups.bootstrap)) as connection:
+            connection.send("TxnOffsetCommit", 2, offset_commit(producer, 100))
+            time.sleep(0.5)
+        time.sleep(0.5)
+        resume(of_transactions)
+        time.sleep(1)
+
+        assert end(of_transactions, producer) == 0
+        until("it is complete", lambda: "CompleteCommit" in tool("transactions", "list", node=of_groups))
+        assert committed(of_groups) == (0, -1)
 
 
 def test_the_console_drops_the_overdue_deletion_of_a_user_who_has_left() -> None:

@@ -87,8 +87,9 @@ impl LocalClients {
         principal: Principal,
         client_address: SocketAddr,
     ) -> LocalClient {
-        let connection =
+        let mut connection =
             Connection::new(CONNECTION_ID.fetch_add(1, Ordering::Relaxed), listener, client_address, local);
+        connection.is_local = true;
         connection.set_principal(principal);
         LocalClient { clients: self.clone(), connection: Arc::new(connection) }
     }

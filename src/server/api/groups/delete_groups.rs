@@ -23,7 +23,7 @@ pub async fn handle(
     let access = Access::of(broker, context);
     let (distinct, refused): (Vec<Arc<str>>, Vec<Arc<str>>) =
         distinct.into_iter().partition(|group_id| access.allows(Operation::Delete, Resource::Group(group_id)));
-    let results = broker.share_groups.delete_groups(distinct).await;
+    let results = context.while_client_stays(broker.share_groups.delete_groups(distinct)).await.unwrap_or_default();
     let refused = refused.into_iter().map(|group_id| (group_id, Err(ResponseError::GroupAuthorizationFailed)));
 
     let result = |(group_id, result): (Arc<str>, Result<(), ResponseError>)| {

@@ -4,12 +4,13 @@ use arc_swap::ArcSwap;
 use kafka_protocol::ResponseError;
 use parking_lot::RwLock;
 use std::fmt::Display;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 use thiserror::Error;
 
@@ -56,6 +57,8 @@ pub struct Connection {
     /// How long the client must wait for its quotas, in milliseconds, until the connection's task has seen it.
     mute_ms: AtomicU64,
     has_ended: AtomicBool,
+    /// Whether it has no socket, as for the console.
+    pub is_local: bool,
 }
 
 impl Connection {
@@ -64,7 +67,19 @@ impl Connection {
         let (principal, login) = (ArcSwap::new(Principal::anonymous()), OnceLock::new());
         let (software, mute_ms) = (RwLock::new(None), AtomicU64::new(0));
         let has_ended = AtomicBool::new(false);
-        Self { id, listener, client_address, local_address, activity, principal, login, software, mute_ms, has_ended }
+        Self {
+            id,
+            listener,
+            client_address,
+            local_address,
+            activity,
+            principal,
+            login,
+            software,
+            mute_ms,
+            has_ended,
+            is_local: false,
+        }
     }
 
     /// Tells the requests that still run that nobody waits for them.
@@ -161,6 +176,20 @@ impl RequestContext {
     pub fn caller(&self) -> Caller<'_> {
         let (client, principal) = (Some(self.connection.client_address), self.principal.as_deref());
         Caller { client, client_id: &self.client_id, principal, is_gone: Some(&self.connection.has_ended) }
+    }
+
+    /// For work with several steps. It stops when the client has left, because that may have gone on without it.
+    /// The console's requests go on: it logs each change with its outcome.
+    ///
+    /// # Errors
+    /// `CoordinatorNotAvailable`, which nobody reads.
+    pub async fn while_client_stays<T>(&self, work: impl Future<Output = T>) -> Result<T, ResponseError> {
+        let mut work = pin!(work);
+        poll_fn(|cx| match !self.connection.is_local && self.connection.has_ended() {
+            true => Poll::Ready(Err(ResponseError::CoordinatorNotAvailable)),
+            false => work.as_mut().poll(cx).map(Ok),
+        })
+        .await
     }
 
     /// Records that this request, or the part of it that concerns `subject` (a partition or a group), is refused, and

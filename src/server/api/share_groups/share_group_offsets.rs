@@ -248,7 +248,7 @@ pub async fn delete(
     context: &RequestContext,
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
-    deleted(broker, &Access::of(broker, context), request).await.unwrap_or_else(|error| {
+    deleted(broker, context, request).await.unwrap_or_else(|error| {
         let code = error.code.code();
         DeleteShareGroupOffsetsResponse::default().with_error_code(code).with_error_message(message(error))
     })
@@ -256,9 +256,10 @@ pub async fn delete(
 
 async fn deleted(
     broker: &Arc<Broker>,
-    access: &Access<'_>,
+    context: &RequestContext,
     mut request: DeleteShareGroupOffsetsRequest,
 ) -> Result<DeleteShareGroupOffsetsResponse, GroupError> {
+    let access = &Access::of(broker, context);
     let allowed = access.check(Operation::Delete, Resource::Group(&request.group_id));
     check(broker, allowed.map_err(explained), &request.group_id)?;
     let may_read = |name: &TopicName| access.allows(Operation::Read, Resource::Topic(name));
@@ -276,7 +277,8 @@ async fn deleted(
     let is_there = |topic_id: &Uuid| begun.ids().any(|known| known == *topic_id);
     let ids: Vec<Option<Uuid>> =
         request.topics.iter().map(|topic| image.topic_id(&topic.topic_name).filter(is_there)).collect();
-    broker.share_groups.end_topics(&request.group_id, Some(ids.iter().copied().flatten().collect())).await?;
+    let ending = broker.share_groups.end_topics(&request.group_id, Some(ids.iter().copied().flatten().collect()));
+    context.while_client_stays(ending).await??;
     let responses = request.topics.into_iter().zip(ids).map(|(topic, topic_id)| {
         let exists = image.topic_id(&topic.topic_name).is_some();
         let answer = DeleteShareGroupOffsetsResponseTopic::default().with_topic_name(topic.topic_name);

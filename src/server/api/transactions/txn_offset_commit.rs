@@ -99,7 +99,7 @@ async fn commit(
         let confirmed = broker.confirm_offsets(&id, producer, &group_id, adds).await;
         confirmed.map_err(|error| known_error(error, context.api_version))
     };
-    broker.groups.commit_transactional_offsets(producer, asked, verify).await
+    context.while_client_stays(broker.groups.commit_transactional_offsets(producer, asked, verify)).await?
 }
 
 fn existing_topics(
