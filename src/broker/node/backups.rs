@@ -21,7 +21,7 @@ use crate::replica::ReplicaManager;
 use crate::replica::manager::ReplicaOptions;
 use crate::replica::manager::newest_copies::Differences;
 use crate::store::moment;
-use crate::store::{Health, RecordStore, StoreAdmin};
+use crate::store::{Health, RecordStore, StoreAdmin, tells_of_loss};
 use crate::types::BrokerId;
 use crate::types::path_ext::PathExt;
 
@@ -57,13 +57,20 @@ pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> R
         (None, _) => {}
     }
 
+    if is_overruled {
+        note_lost_writes(directories.iter().map(PathBuf::as_path).filter(|path| path.join(OWN).is_there()))?;
+    }
     for path in directories {
-        if is_overruled && path.join(OWN).is_there() {
-            overrules::put(Mark::LostWrites, path, true);
-        }
         if super::last_run::is_copy(path)
             && let Err(error) = sync_copy(path)
         {
+            let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+            if is_full || tells_of_loss(&error.to_string()) {
+                // The kernel reports that only once.
+                let source =
+                    io::Error::other(format!("a part of this copy is not on the disk ({error}): copy it again"));
+                return Err(NodeError::Directory { path: path.clone(), source });
+            }
             warn!(path = %path.display(), %error, "cannot sync this copy of a log directory");
         }
         // Opening the directory reports why it cannot be written.
@@ -149,8 +156,15 @@ fn refuse_outdated<'a>(
     }
 
     warn!("{problem}, which ottla.restore.partial allows");
-    directories.for_each(|path| overrules::put(Mark::LostWrites, path, true));
-    Ok(())
+    note_lost_writes(directories)
+}
+
+/// Only this mark lets groups go back to the end of their records. A full or failed disk among others does no harm.
+fn note_lost_writes<'a>(directories: impl Iterator<Item = &'a Path>) -> Result<(), NodeError> {
+    let put = |path: &Path| {
+        Mark::LostWrites.put(path, true).map_err(|source| NodeError::Directory { path: path.to_owned(), source })
+    };
+    directories.map(put).reduce(Result::or).unwrap_or(Ok(()))
 }
 
 /// Notes that the directories that could be opened belong together, for [`check_restore`].

@@ -189,17 +189,23 @@ fn begin(directory: &Path, incarnation: Uuid, whole_since: &[Uuid]) {
     if note(directory, LAST_REGISTRATION, &all, false) {
         continuity::renew(directory);
     }
-    if let Some(id) = boot_id() {
-        replace(directory, LAST_RUN, |file| writeln!(file, "{id}"), false);
-    }
+    note_boot_id(directory, false);
+}
+
+/// Returns false if the file could not be written.
+fn note_boot_id(directory: &Path, waits: bool) -> bool {
+    boot_id().is_none_or(|id| replace(directory, LAST_RUN, |file| writeln!(file, "{id}"), waits))
 }
 
 /// The broker has registered, and the quorum knows what it lacks. `has_gaps`: records that a repair has cut out are not copied yet, so the next start must look for them
 /// again. Waits for the disk.
 pub fn registered(directory: &Path, incarnation: Uuid, has_gaps: bool) {
     note(directory, LAST_REGISTRATION, &[incarnation], true);
-    if let Some(id) = boot_id() {
-        replace(directory, LAST_RUN, |file| writeln!(file, "{id}"), true);
+    let says_stopped = || fs::read_to_string(directory.join(LAST_RUN)).is_ok_and(|last| last.trim() == STOPPED);
+    if !note_boot_id(directory, true) && names_registration(directory, incarnation) && says_stopped() {
+        // Otherwise a power failure would pass for a clean stop of this run.
+        remove_mark(directory, LAST_RUN);
+        let _ = File::open(directory).and_then(|folder| folder.sync_all());
     }
     remove_mark(directory, LOST_END);
     overrules::put(Mark::LostDirectory, directory, false);
@@ -333,6 +339,18 @@ mod tests {
         run(directory, SECOND);
         distrust(0, directory);
         assert_eq!(whole_since(directory), NOTHING, "its store has failed");
+    }
+
+    #[test]
+    fn a_run_that_cannot_be_noted_does_not_pass_for_a_clean_stop() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = folder.path();
+        run(directory, FIRST);
+        end(directory);
+
+        fs::create_dir(directory.join(format!("{LAST_RUN}.tmp"))).unwrap();
+        run(directory, SECOND);
+        assert_eq!(whole_since(directory), NOTHING);
     }
 
     #[test]

@@ -485,7 +485,8 @@ impl ReplicaManager {
             lease: Arc::clone(&self.options.lease),
         };
         let partition = Arc::new(Partition::open(store.clone(), row, parts));
-        if let Err(error) = partition.log().load_evicted() {
+        // Nothing reads this later, and metadata from a backup cannot make up for it. So it gets a second try.
+        if let Err(error) = partition.log().load_evicted().or_else(|_| partition.log().load_evicted()) {
             warn!(partition = %row.id, %error, "cannot read which records have left the disk");
         }
         Some(self.begin_to_serve(partition, row, wanted))
