@@ -1,4 +1,4 @@
-"""One system call fails, as on NFS or a failing disk. What cannot be read must not pass for missing."""
+"""A system call fails, as on NFS or a failing disk. What cannot be read must not pass for missing."""
 
 import itertools
 import pathlib
@@ -13,12 +13,13 @@ from nodes import OTTLA, Cluster, Node, until
 from runner import Schedule
 
 
-def each_failed_call(node: Node) -> Iterator[int]:
-    """In each round, one call of the node's process fails. Ends after the first round that had too few calls."""
-    library, note = node.folder / "fail_once.so", node.folder / "has-failed"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("fail_once.c")], check=True)
+def each_failed_call(node: Node, count: int = 1) -> Iterator[int]:
+    """In each round, so many calls of the node's process fail in a row. Ends after the first round that had too few calls."""
+    library, note = node.folder / "failing.so", node.folder / "has-failed"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("failing.c")], check=True)
     for number in itertools.count(1):
-        node.within = ("env", f"LD_PRELOAD={library}", f"FAIL_IN={log_dirs(node)[0].parent}/", f"FAIL_AT={number}", f"FAIL_NOTE={note}")
+        calls = f"FAIL_IN={log_dirs(node)[0].parent}/", f"FAIL_AT={number}", f"FAIL_COUNT={count}"
+        node.within = ("env", f"LD_PRELOAD={library}", *calls, f"FAIL_NOTE={note}")
         yield number
         if not note.exists():
             assert number > 10, "the library does not see the calls"
@@ -35,9 +36,9 @@ def try_start(node: Node) -> str:
     return str(node.log[before:])
 
 
-def check_keeps_refusing(node: Node, refusal: str) -> None:
+def check_keeps_refusing(node: Node, refusal: str, counts: tuple[int, ...] = (1, 2)) -> None:
     """A start may go on without the directory that has failed. But it must leave the signs of the danger."""
-    for number in each_failed_call(node):
+    for number in (number for count in counts for number in each_failed_call(node, count)):
         said = try_start(node)
         node.within = ()
         assert refusal in try_start(node), f"after call {number} has failed:\n{said}"
@@ -75,6 +76,14 @@ def test_a_failed_call_admits_no_directories_of_two_backups() -> None:
             [saved] = (cluster.folder / name).glob(f"*-{directory.name}")
             shutil.copytree(saved, directory)
         check_keeps_refusing(node, "is not from the same backup as")
+
+
+@Schedule(seconds=30)
+def test_a_failed_call_hides_no_deleted_spool() -> None:
+    with stopped_node() as (_, node, directory):
+        # As after a kill, when somebody has deleted the spool.
+        (directory / "has-spool").touch()
+        check_keeps_refusing(node, "this file was deleted after a crash", counts=(2,))
 
 
 @Schedule(seconds=20)

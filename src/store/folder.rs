@@ -228,8 +228,8 @@ pub(super) fn mark_spool(properties: &Properties) -> io::Result<()> {
     sync_folder(&properties.path)
 }
 
-pub(super) fn has_spool_mark(path: &Path) -> bool {
-    path.join(SPOOL_MARK).is_there()
+pub(super) fn has_spool_mark(path: &Path) -> io::Result<bool> {
+    path.join(SPOOL_MARK).try_exists()
 }
 
 /// Called before a spool is removed.

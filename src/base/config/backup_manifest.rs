@@ -56,13 +56,14 @@ pub fn allow_changes(directory: &Path) -> io::Result<bool> {
 pub fn lack(directory: &Path) -> Option<String> {
     let path = directory.join(FOLDER).join(FILE);
     // 0.2.0 leaves the list in a backup that it runs on.
-    if !path.is_there() || directory_history::is_backup(directory) == Some(false) {
+    if directory_history::is_backup(directory) == Some(false) {
         return None;
     }
 
     let manifest = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Manifest>(&bytes)?));
     let what = match manifest {
         Ok(manifest) => first_lack(directory, &manifest)?,
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => return None,
         Err(error) => format!("{FOLDER}/{FILE} cannot be read: {error}"),
     };
     Some(format!("{} is an incomplete copy of a backup ({what})", directory.display()))
@@ -94,7 +95,7 @@ fn first_lack(directory: &Path, manifest: &Manifest) -> Option<String> {
 /// When the list stays.
 pub fn remove(directory: &Path) -> io::Result<bool> {
     let folder = directory.join(FOLDER);
-    if !folder.join(FILE).is_there() {
+    if !folder.join(FILE).try_exists()? {
         return Ok(false);
     }
 

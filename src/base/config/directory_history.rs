@@ -47,9 +47,11 @@ struct Directory<'a> {
 }
 
 impl<'a> Directory<'a> {
-    /// `None` if it has no data, or has lost its history. That must not keep the others from starting.
-    fn read(path: &'a Path) -> Result<Option<Self>, MetaError> {
-        let has_data = path.join(OWN).is_there() || path.join(QUORUM).is_there();
+    /// `None` if it has no data, or has lost its history. That must not keep the others from starting, unless one
+    /// of them has just been restored.
+    fn read(path: &'a Path, all: &[PathBuf]) -> Result<Option<Self>, MetaError> {
+        // One that cannot be looked at is compared, too.
+        let has_data = [OWN, QUORUM].iter().any(|name| path.join(name).try_exists().unwrap_or(true));
         let id = match meta_properties::read(path) {
             Err(error @ MetaError::Io { .. }) => return Err(error),
             read => read.ok().flatten().and_then(|meta| meta.directory_id),
@@ -60,6 +62,9 @@ impl<'a> Directory<'a> {
             // A damaged file proves as little as a missing one.
             Ok(bytes) => serde_json::from_slice(&bytes).ok(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(source) if all.iter().any(|one| may_be_backup(one)) => {
+                return Err(MetaError::Io { path: path.join(FOLDER).join(FILE), source });
+            }
             Err(error) => {
                 warn!(path = %path.display(), %error, "cannot compare this log directory with the others");
                 return Ok(None);
@@ -110,8 +115,19 @@ fn read_note(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Whether `ottla store backup` has made the directory, and no broker has run on it since. `None` if it does not say.
 pub fn is_backup(directory: &Path) -> Option<bool> {
-    let last_run = String::from_utf8(read_note(&directory.join(LAST_RUN)).ok()?).ok()?;
-    Some([BACKUP, OLDER_BACKUP].contains(&last_run.trim()))
+    names_backup(&read_note(&directory.join(LAST_RUN)).ok()?)
+}
+
+/// As [`is_backup`], but a note that cannot be read may say so.
+pub fn may_be_backup(directory: &Path) -> bool {
+    match read_note(&directory.join(LAST_RUN)) {
+        Ok(last_run) => names_backup(&last_run) == Some(true),
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
+}
+
+fn names_backup(last_run: &[u8]) -> Option<bool> {
+    Some([BACKUP, OLDER_BACKUP].contains(&str::from_utf8(last_run).ok()?.trim()))
 }
 
 /// Whether the machine has restarted while the broker ran. A note that cannot be read may say so.
@@ -248,7 +264,7 @@ impl Mark {
 
 /// A single directory has nothing to be compared with.
 fn read_several(paths: &[PathBuf]) -> impl Iterator<Item = Result<Directory<'_>, MetaError>> {
-    paths.iter().filter(|_| paths.len() > 1).filter_map(|path| Directory::read(path).transpose())
+    paths.iter().filter(|_| paths.len() > 1).filter_map(|path| Directory::read(path, paths).transpose())
 }
 
 /// Says which two directories are from different times, if any are.

@@ -553,7 +553,7 @@ fn quiet_ends(all: &[&Records]) -> io::Result<Option<Vec<WrittenEnd>>> {
 /// Afterwards the record files have all that was acknowledged before the call.
 fn empty_spool(from: &Path) -> io::Result<()> {
     let records = from.join("records");
-    if !replay::is_in(&records) && !crate::folder::has_spool_mark(from) {
+    if !replay::is_in(&records) && !crate::folder::has_spool_mark(from)? {
         return Ok(());
     }
     let disk = Folder::new(&records, true)?;

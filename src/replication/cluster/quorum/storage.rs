@@ -382,7 +382,9 @@ impl DiskQuorumStore {
     /// # Errors
     /// When the store cannot be read or written.
     pub fn notice_copy(&self) -> Result<bool, QuorumStoreError> {
-        let made = std::fs::metadata(&self.path).and_then(|folder| folder.created()).ok();
+        let unreadable =
+            |error: std::io::Error| QuorumStoreError::Read { path: self.path.clone(), what: error.to_string() };
+        let made = std::fs::metadata(&self.path).map_err(unreadable)?.created().ok();
         let Some(made) = made.and_then(|made| made.duration_since(UNIX_EPOCH).ok()) else { return Ok(false) };
         let birth = made.as_nanos().to_be_bytes().to_vec();
         let is_copy = match self.slot(QuorumSlot::Birth)? {

@@ -42,7 +42,7 @@ pub(crate) fn replay(
 
     let access = Access { disk, uses_device: true, salt_of, skips_bad_sectors: is_repair };
     let replayed = each_slot(access, complete).and_then(|is_there| {
-        if !is_there && has_spool_mark(path) {
+        if !is_there && has_spool_mark(path)? {
             tracing::error!(
                 path = %path.join("records").join(SPOOL).display(),
                 "this file was removed after the broker was killed, so the newest records of this log directory may be lost; partitions with other replicas copy them from there"
@@ -111,7 +111,7 @@ pub(crate) fn remove(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 
 /// Whether the last process left a spool that is gone now. The caller has locked the log directory `path`.
 pub(crate) fn is_lost(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
-    Ok(has_spool_mark(path) && if_found(disk.open_for_read(SPOOL, Through::Cache))?.is_none())
+    Ok(has_spool_mark(path)? && if_found(disk.open_for_read(SPOOL, Through::Cache))?.is_none())
 }
 
 /// Whether this folder of record files has a spool.

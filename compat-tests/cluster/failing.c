@@ -1,5 +1,5 @@
-/* With LD_PRELOAD: of the calls that look at a path below FAIL_IN, the one with the number FAIL_AT gets EIO.
-   It creates the file FAIL_NOTE. */
+/* With LD_PRELOAD: of the calls that look at a path below FAIL_IN, FAIL_COUNT get EIO, from the number FAIL_AT on.
+   They create the file FAIL_NOTE. */
 #define _GNU_SOURCE
 #include <dirent.h>
 #include <dlfcn.h>
@@ -18,7 +18,9 @@ static atomic_int calls;
 
 static int fails(const char *path) {
     const char *folder = getenv("FAIL_IN");
-    if (strncmp(path, folder, strlen(folder)) != 0 || ++calls != atoi(getenv("FAIL_AT"))) return 0;
+    if (strncmp(path, folder, strlen(folder)) != 0) return 0;
+    int place = ++calls - atoi(getenv("FAIL_AT"));
+    if (place < 0 || place >= atoi(getenv("FAIL_COUNT"))) return 0;
     close(syscall(SYS_openat, AT_FDCWD, getenv("FAIL_NOTE"), O_CREAT | O_WRONLY, 0644));
     errno = EIO;
     return 1;
@@ -37,6 +39,11 @@ int open64(const char *path, int flags, ...) {
     int mode = va_arg(more, int);
     va_end(more);
     return fails(path) ? -1 : syscall(SYS_openat, AT_FDCWD, path, flags, mode);
+}
+
+DIR *opendir(const char *path) {
+    DIR *(*next)(const char *) = dlsym(RTLD_NEXT, "opendir");
+    return fails(path) ? NULL : next(path);
 }
 
 struct dirent64 *readdir64(DIR *folder) {
