@@ -52,11 +52,17 @@ pub fn allow_changes(directory: &Path) -> io::Result<bool> {
     Mark::OpenedBackup.put(directory, has_list).map(|()| has_list)
 }
 
+/// Whether the directory is a backup that still has its list.
+pub fn is_unchecked(directory: &Path) -> bool {
+    directory.join(FOLDER).join(FILE).is_there() && directory_history::is_backup(directory) == Some(true)
+}
+
 /// Says what the directory lacks, if it is an incomplete copy of a backup.
 pub fn lack(directory: &Path) -> Option<String> {
     let path = directory.join(FOLDER).join(FILE);
     // 0.2.0 leaves the list in a backup that it runs on.
-    if directory_history::is_backup(directory) == Some(false) {
+    let is_backup = directory_history::is_backup(directory);
+    if is_backup == Some(false) {
         return None;
     }
 
@@ -64,6 +70,8 @@ pub fn lack(directory: &Path) -> Option<String> {
     let what = match manifest {
         Ok(manifest) => first_lack(directory, &manifest)?,
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => return None,
+        // A failing disk, and nothing says that it has a backup.
+        Err(_) if is_backup.is_none() && !path.is_there() => return None,
         Err(error) => format!("{FOLDER}/{FILE} cannot be read: {error}"),
     };
     Some(format!("{} is an incomplete copy of a backup ({what})", directory.display()))

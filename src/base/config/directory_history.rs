@@ -62,7 +62,7 @@ impl<'a> Directory<'a> {
             // A damaged file proves as little as a missing one.
             Ok(bytes) => serde_json::from_slice(&bytes).ok(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(source) if all.iter().any(|one| may_be_backup(one)) => {
+            Err(source) if all.iter().any(|one| is_backup(one) == Some(true)) => {
                 return Err(MetaError::Io { path: path.join(FOLDER).join(FILE), source });
             }
             Err(error) => {
@@ -115,19 +115,8 @@ fn read_note(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Whether `ottla store backup` has made the directory, and no broker has run on it since. `None` if it does not say.
 pub fn is_backup(directory: &Path) -> Option<bool> {
-    names_backup(&read_note(&directory.join(LAST_RUN)).ok()?)
-}
-
-/// As [`is_backup`], but a note that cannot be read may say so.
-pub fn may_be_backup(directory: &Path) -> bool {
-    match read_note(&directory.join(LAST_RUN)) {
-        Ok(last_run) => names_backup(&last_run) == Some(true),
-        Err(error) => error.kind() != io::ErrorKind::NotFound,
-    }
-}
-
-fn names_backup(last_run: &[u8]) -> Option<bool> {
-    Some([BACKUP, OLDER_BACKUP].contains(&str::from_utf8(last_run).ok()?.trim()))
+    let last_run = String::from_utf8(read_note(&directory.join(LAST_RUN)).ok()?).ok()?;
+    Some([BACKUP, OLDER_BACKUP].contains(&last_run.trim()))
 }
 
 /// Whether the machine has restarted while the broker ran. A note that cannot be read may say so.

@@ -61,11 +61,16 @@ pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> R
         note_lost_writes(directories.iter().map(PathBuf::as_path).filter(|path| path.join(OWN).is_there()))?;
     }
     for path in directories {
+        let is_backup = directory_history::is_backup(path) == Some(true);
+        if is_backup && config.is_broker() && config.log_dirs().contains(path) {
+            // The registration replaces `last.run`, even if it cannot read it.
+            overrules::put(Mark::Restored, path, true);
+        }
         if super::last_run::is_copy(path)
             && let Err(error) = sync_copy(path)
         {
             let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-            if is_full || tells_of_loss(&error.to_string()) {
+            if is_backup && (is_full || tells_of_loss(&error.to_string())) {
                 // The kernel reports that only once.
                 let source =
                     io::Error::other(format!("a part of this copy is not on the disk ({error}): copy it again"));
@@ -104,7 +109,8 @@ pub(super) async fn open_replicas(options: ReplicaOptions) -> Result<ReplicaMana
             path.display(),
             differences.outdated.len()
         );
-        refuse_outdated(&config, &problem, differences.outdated.iter().map(|(_, path)| &**path))?;
+        let online = replicas.stores().iter().filter(|store| store.offline().is_none());
+        refuse_outdated(&config, &problem, online.map(|store| store.path()))?;
     }
 
     replicas.newest_copies().accept(differences).await?;

@@ -202,12 +202,15 @@ fn note_boot_id(directory: &Path, waits: bool) -> bool {
 pub fn registered(directory: &Path, incarnation: Uuid, has_gaps: bool) {
     note(directory, LAST_REGISTRATION, &[incarnation], true);
     let says_stopped = || fs::read_to_string(directory.join(LAST_RUN)).is_ok_and(|last| last.trim() == STOPPED);
-    if !note_boot_id(directory, true) && names_registration(directory, incarnation) && says_stopped() {
-        // Otherwise a power failure would pass for a clean stop of this run.
-        remove_mark(directory, LAST_RUN);
-        let _ = File::open(directory).and_then(|folder| folder.sync_all());
-    }
+    let is_noted = note_boot_id(directory, true);
     remove_mark(directory, LOST_END);
+    if !is_noted && names_registration(directory, incarnation) && says_stopped() {
+        // Otherwise a power failure would pass for a clean stop of this run. A rename needs no space.
+        let renamed = fs::rename(directory.join(LAST_RUN), directory.join(LOST_END));
+        if let Err(error) = renamed.and_then(|()| File::open(directory)?.sync_all()) {
+            tracing::error!(%error, directory = %directory.display(), "the next start will not notice a power failure");
+        }
+    }
     overrules::put(Mark::LostDirectory, directory, false);
     if !has_gaps {
         remove_mark(directory, REPAIRED);
@@ -351,6 +354,7 @@ mod tests {
         fs::create_dir(directory.join(format!("{LAST_RUN}.tmp"))).unwrap();
         run(directory, SECOND);
         assert_eq!(whole_since(directory), NOTHING);
+        assert!(super::super::rewinds::find(&[directory.to_owned()], false).is_some());
     }
 
     #[test]

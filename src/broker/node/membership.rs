@@ -28,11 +28,11 @@ use crate::cluster::{
     ReplicaStatus,
 };
 use crate::config::cluster_note::ClusterNote;
-use crate::config::directory_history::{self, Mark};
+use crate::config::directory_history::Mark;
 use crate::config::first_features;
 use crate::config::listener::{HostPort, Listener};
 use crate::config::meta_properties::{self, MetaError, Metadata};
-use crate::config::{BrokerConfig, DeclaredUser};
+use crate::config::{BrokerConfig, DeclaredUser, backup_manifest};
 use crate::coordinator::internal_topic;
 use crate::peers::PeerTransport;
 use crate::peers::leader::Caller;
@@ -388,16 +388,15 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
 
     let mut directories = last_run::directories(&config);
     let is_alone = broker.cluster.image().is_only_broker(broker.id);
-    // One that did not open counts as missing, so that other brokers lead its partitions. A backup must stay one, or
-    // the next start would not check it.
+    // One that did not open counts as missing, so that other brokers lead its partitions. A backup that nobody has
+    // checked must stay one, or the next start would not check it either.
     let stores = broker.replicas.stores();
     let is_offline = |path: &PathBuf| stores.iter().any(|store| store.path() == path && store.offline().is_some());
-    directories.retain(|path| !is_offline(path) || (is_alone && directory_history::is_backup(path) != Some(true)));
+    directories.retain(|path| !is_offline(path) || (is_alone && !backup_manifest::is_unchecked(path)));
 
     broker.replicas.partitions().iter().for_each(|partition| partition.doubt_log_end());
     broker.cluster.set_generation(generation::at_start(&config.log_dirs()));
     let needs_proof = broker.cluster.image().elects_only_with_proof();
-    rewinds::mark_backups(broker);
     // Fencing stops transactional producers and some consumers, so a mere kill must not cause it.
     let certain_rewind = rewinds::find(&config.log_dirs(), false);
     let rewind = rewinds::find(&config.log_dirs(), needs_proof);

@@ -43,14 +43,6 @@ pub(super) fn follow_restore(broker: &Broker, image: &MetadataImage) {
     }
 }
 
-/// Call it before [`find`], which cannot tell an unreadable note from a directory that is offline.
-pub(super) fn mark_backups(broker: &Broker) {
-    let online = broker.replicas.stores().iter().filter(|store| store.offline().is_none());
-    for store in online.filter(|store| directory_history::may_be_backup(store.path())) {
-        overrules::put(Mark::Restored, store.path(), true);
-    }
-}
-
 /// Call it before [`last_run::begin_all`], which removes the signs. With `needs_proof`, a kill counts as a power
 /// failure unless the disk proves that it has not gone back.
 pub(super) fn find(log_dirs: &[PathBuf], needs_proof: bool) -> Option<Rewind> {

@@ -64,7 +64,10 @@ pub fn set_later_logs_aside(folder: &Path) -> io::Result<()> {
     let mut renamed = Vec::new();
     let mut gap_stays = Ok(true);
     for log in sync_mark::logs(folder)?.into_iter().rev() {
-        fs::rename(&log, aside(&log))?;
+        if let Err(error) = fs::rename(&log, aside(&log)) {
+            gap_stays = Err(error);
+            break;
+        }
         gap_stays = has_gap();
         if let Ok(false) = gap_stays {
             tracing::warn!(file = %log.display(), "writes before this log of the quorum are missing, so it is set aside");
