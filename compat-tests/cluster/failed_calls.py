@@ -93,3 +93,4 @@ def test_a_failed_call_is_no_loss_for_a_repair() -> None:
             command = [*node.within, OTTLA, "store", "repair", "--yes", directory]
             said = subprocess.run(command, capture_output=True, text=True, timeout=120).stdout
             assert "removed" not in said, f"after call {number} has failed:\n{said}"
+        assert "are intact" in said, f"no call has failed in the last round:\n{said}"
