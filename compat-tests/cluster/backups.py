@@ -29,7 +29,7 @@ BACK_UP, RESTORE, RESTORE_SEVERAL, _SALVAGE_BUCKET, SALVAGE_FILES = re.findall(r
 class PageNode(Node):
     """Has the folders that the page names, below its own."""
 
-    directories = ("var/lib/ottla",)
+    directories: tuple[str, ...] = ("var/lib/ottla",)
     switches: tuple[str, ...] = ()
 
     def write_properties(self) -> pathlib.Path:
@@ -76,7 +76,7 @@ class PageNode(Node):
 
 
 class TwoDisks(PageNode):
-    directories = ("mnt/one/ottla", "mnt/two/ottla")
+    directories: tuple[str, ...] = ("mnt/one/ottla", "mnt/two/ottla")
 
 
 @contextlib.contextmanager

@@ -1,28 +1,42 @@
 """A system call fails, as on NFS or a failing disk. What cannot be read must not pass for missing."""
 
 import itertools
+import os
 import pathlib
+import re
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
-from bad_sectors import stopped_node
+from backups import closed_nodes
+from bad_sectors import WRITTEN, bad_sector, refusal, run_store, stopped_node
+from damage import values
 from disks import store
-from losses import create, log_dirs, write
-from nodes import OTTLA, Cluster, Node, until
+from hanging_transactions import SETTINGS, begin
+from losses import create, fill_directories, log_dirs, read, write
+from nodes import OTTLA, Cluster, Node, eventually, until
 from runner import Schedule
 
+# More calls than any check repeats.
+BURST = 8
+IS_LONG = bool(os.environ.get("OTTLA_TEST_LONG"))
 
-def each_failed_call(node: Node, count: int = 1) -> Iterator[int]:
+
+def compile_library(node: Node, name: str) -> pathlib.Path:
+    library = node.folder / f"{name}.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name(f"{name}.c")], check=True)
+    return library
+
+
+def each_failed_call(node: Node, count: int = 1, step: int = 1) -> Iterator[int]:
     """In each round, so many calls of the node's process fail in a row. Ends after the first round that had too few calls."""
-    library, note = node.folder / "failing.so", node.folder / "has-failed"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("failing.c")], check=True)
-    for number in itertools.count(1):
+    library, note = compile_library(node, "failing"), node.folder / "has-failed"
+    for number in itertools.count(1, step):
         calls = f"FAIL_IN={log_dirs(node)[0].parent}/", f"FAIL_AT={number}", f"FAIL_COUNT={count}"
         node.within = ("env", f"LD_PRELOAD={library}", *calls, f"FAIL_NOTE={note}")
         yield number
         if not note.exists():
-            assert number > 10, "the library does not see the calls"
+            assert number > 3, "the library does not see the calls"
             return
         note.unlink()
 
@@ -36,12 +50,13 @@ def try_start(node: Node) -> str:
     return str(node.log[before:])
 
 
-def check_keeps_refusing(node: Node, refusal: str, counts: tuple[int, ...] = (1, 2)) -> None:
+def check_keeps_refusing(node: Node, words: str, counts: tuple[int, ...] = (1, BURST)) -> None:
     """A start may go on without the directory that has failed. But it must leave the signs of the danger."""
     for number in (number for count in counts for number in each_failed_call(node, count)):
         said = try_start(node)
+        assert len(log_dirs(node)) > 1 or " ready " not in said, f"call {number} has failed:\n{said}"
         node.within = ()
-        assert refusal in try_start(node), f"after call {number} has failed:\n{said}"
+        assert words in try_start(node), f"after call {number} has failed:\n{said}"
 
 
 @Schedule(seconds=10)
@@ -83,7 +98,7 @@ def test_a_failed_call_hides_no_deleted_spool() -> None:
     with stopped_node() as (_, node, directory):
         # As after a kill, when somebody has deleted the spool.
         (directory / "has-spool").touch()
-        check_keeps_refusing(node, "this file was deleted after a crash", counts=(2,))
+        check_keeps_refusing(node, "this file was deleted after a crash", counts=(BURST,))
 
 
 @Schedule(seconds=20)
@@ -94,3 +109,119 @@ def test_a_failed_call_is_no_loss_for_a_repair() -> None:
             said = subprocess.run(command, capture_output=True, text=True, timeout=120).stdout
             assert "removed" not in said, f"after call {number} has failed:\n{said}"
         assert "are intact" in said, f"no call has failed in the last round:\n{said}"
+
+
+@Schedule(seconds=10)
+def test_a_failed_call_opens_no_closed_broker() -> None:
+    with stopped_node() as (_, node, directory):
+        (directory / "secure").mkdir()
+        (directory / "secure" / "token").touch()
+        check_keeps_refusing(node, "ran with --secure before")
+
+
+@Schedule(seconds=100)
+def test_a_failed_call_hides_no_restore() -> None:
+    with Cluster(voters=1, settings=SETTINGS) as cluster:
+        node, backup = cluster.nodes[1], cluster.folder / "backup"
+        create(node, "records", "1")
+        begin(node, "writer", "undecided")
+        assert node.stop() == 0
+        store(node, "backup", str(backup))
+
+        # Each start from a backup takes 3 s, so only the long run lets every call fail.
+        for number in each_failed_call(node, BURST, step=BURST - 1 if IS_LONG else 5 * BURST):
+            node.empty()
+            shutil.copytree(backup, log_dirs(node)[0])
+            said = try_start(node)
+            if " ready " not in said:
+                node.within = ()
+                said += try_start(node)
+            assert "a transaction is aborted, because a restore" in said, f"after call {number} has failed:\n{said}"
+
+
+def test_a_closed_broker_stays_closed_without_the_disk_that_has_its_secrets() -> None:
+    with closed_nodes(1) as (node,):
+        node.directories = ("secrets", "more")
+        node.settings["metadata.log.dir"] = node.folder / "metadata"
+        node.run()
+        assert node.stop() == 0
+
+        node.data.rename(node.folder / "unmounted")
+        node.switches, node.settings["listeners"] = (), f"PLAINTEXT://{node.bootstrap}"
+        assert "If you want an open broker, take that directory out of log.dirs" in node.refusal()
+        node.directories = ("more",)
+        node.run()
+
+
+def test_an_unreadable_note_of_the_last_run_has_a_way_out() -> None:
+    with stopped_node() as (cluster, node, directory), bad_sector(node, directory / "last.run"):
+        said = refusal(node)
+        assert "last.run" in said and "replace this file with an empty one" in said, said
+
+        run_store(node, "backup", node.folder / "backup", code=0)
+        replace_with_empty(directory / "last.run")
+        cluster.restart(node)
+        assert values(node) == WRITTEN
+
+
+def check_only_its_directory_is_offline(name: str, remedy: Callable[[list[pathlib.Path]], None]) -> None:
+    with Cluster(voters=1, log_dirs=2) as cluster:
+        node = cluster.nodes[1]
+        topics = fill_directories(node)
+        assert node.stop() == 0
+
+        with bad_sector(node, log_dirs(node)[1] / name):
+            cluster.restart(node)
+            assert node.stop() == 0
+            assert re.search(f"are not served.*{name}", node.log), node.log
+            remedy([directory / name for directory in log_dirs(node)])
+            cluster.restart(node)
+            assert {read(node, topic, "old") for topic in topics} == {20}
+
+
+def replace_with_empty(*files: pathlib.Path) -> None:
+    for file in files:
+        file.unlink()
+        file.touch()
+
+
+def test_an_unreadable_note_of_the_last_run_takes_only_its_directory_offline() -> None:
+    check_only_its_directory_is_offline("last.run", lambda files: replace_with_empty(files[1]))
+
+
+def test_an_unreadable_note_of_the_generations_takes_only_its_directory_offline() -> None:
+    check_only_its_directory_is_offline("history/generations.json", lambda files: replace_with_empty(*files))
+
+
+def test_an_unreadable_identity_takes_only_its_directory_offline() -> None:
+    def copy_anew(files: list[pathlib.Path]) -> None:
+        pathlib.Path(shutil.copy(files[1], files[1].with_suffix(".new"))).rename(files[1])
+
+    check_only_its_directory_is_offline("meta.properties", copy_anew)
+
+
+@Schedule(seconds=15)
+def test_a_start_without_enough_threads_does_not_hang() -> None:
+    with stopped_node() as (cluster, node, _):
+        # The bucket has threads of its own.
+        (node.folder / "bucket").mkdir()
+        node.settings["ottla.bucket.url"] = (node.folder / "bucket").as_uri()
+        library, note = compile_library(node, "no_threads"), node.folder / "has-failed"
+        for count in itertools.count():
+            node.within = ("env", f"LD_PRELOAD={library}", f"THREADS={count}", f"FAIL_NOTE={note}")
+            (node.folder / "log").unlink()
+            node.start()
+            eventually(f"with {count} threads, it ends or is ready", lambda: node.process.poll() is not None or " ready " in node.log, 60)
+
+            # Not with `kill`: tokio panics without threads, and RocksDB aborts.
+            node.process.kill()
+            node.process.wait()
+            node.process = None
+            if not note.exists():
+                break
+            note.unlink()
+
+        assert count > 5, "the library does not see the threads"
+        node.within = ()
+        cluster.restart(node)
+        assert values(node) == WRITTEN

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::folder::{
-    Folder, NOTE_BYTES, Phase, USED_INHERITANCE, has_store, phase, phase_of_all, remove, states, with_stores,
+    Folder, NOTE_BYTES, Phase, USED_INHERITANCE, may_have_store, phase, phase_of_all, remove, states, with_stores,
 };
 use super::histories::{self, HALF_BACK};
 use super::{AdoptError, at, back, borrowed, failed, kraft, names, records, refuse, start};
@@ -27,7 +27,7 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
     let folders = Folder::all(config);
     let _kafka = folders.iter().map(Folder::lock_kafka_out).collect::<Result<Vec<_>, _>>()?;
     let locks = folders.iter().map(Folder::try_lock).collect::<Result<Option<Vec<_>>, _>>()?;
-    let homes: Vec<_> = folders.iter().map(|folder| folder.home.clone()).filter(|home| has_store(home)).collect();
+    let homes: Vec<_> = folders.iter().map(|folder| folder.home.clone()).filter(|home| may_have_store(home)).collect();
     if locks.is_some() {
         folders.iter().try_for_each(borrowed::restore)?;
     }

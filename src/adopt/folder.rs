@@ -227,7 +227,7 @@ impl Folder {
 
     pub(super) fn restore_earlier_notes(&self) -> Result<(), AdoptError> {
         let earlier = self.home.join(EARLIER_NOTES);
-        if !earlier.is_there() {
+        if !earlier.try_is_there().map_err(at(&earlier))? {
             return Ok(());
         }
 
@@ -292,7 +292,7 @@ impl Folder {
         let is_free = |name: &String| all.iter().all(|folder| !folder.path.join(name).is_there());
         let place = self.path.join((FIRST_SET_ASIDE..u32::MAX).map(folder_name).find(is_free).unwrap_or_default());
         fs::rename(&self.home, &place).map_err(at(&self.home))?;
-        if place.join(SECURE).is_there() {
+        if place.join(SECURE).may_be_there() {
             fs::create_dir(&self.home).map_err(at(&self.home))?;
             fs::rename(place.join(SECURE), self.home.join(SECURE)).map_err(at(&self.home))?;
         }
@@ -301,13 +301,20 @@ impl Folder {
     }
 }
 
-/// Whether a broker of Ottla has used this log directory.
+/// Whether a broker of Ottla has used this log directory. `false` if its disk does not answer at all: that one stays
+/// offline, and must not keep the others from starting.
 pub(super) fn is_used(directory: &Path) -> bool {
-    has_store(directory) || directory.join(QUORUM).is_there()
+    let has = |name: &str| directory.join(name).is_there();
+    has(OWN) || has(QUORUM) || (has("records") && has_records(directory))
 }
 
-pub(super) fn has_store(directory: &Path) -> bool {
-    directory.join(OWN).is_there() || has_records(directory)
+/// As [`is_used`], for whoever removes the directory or leaves it out. `true` if its disk does not answer.
+pub(super) fn may_be_used(directory: &Path) -> bool {
+    may_have_store(directory) || directory.join(QUORUM).may_be_there()
+}
+
+pub(super) fn may_have_store(directory: &Path) -> bool {
+    directory.join(OWN).may_be_there() || has_records(directory)
 }
 
 /// Keeps other processes of Ottla out of all folders, and Kafka as far as that changes nothing.

@@ -29,7 +29,7 @@ impl Ends {
             let folder = log_dir.join(&name);
             let Some((topic, partition)) = name.rsplit_once('-') else { continue };
             let is_a_home = topic == "__cluster_metadata" && name != kraft::LOG;
-            if is_a_home || partition.parse::<u32>().is_err() || !folder.is_there_as_folder() {
+            if is_a_home || partition.parse::<u32>().is_err() || folder.is_there_as_file() {
                 continue;
             }
             if let Some((base_offset, path)) = kraft::segments(&folder)?.pop() {

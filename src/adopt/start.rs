@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tracing::{info, warn};
 
 use super::folder::{
-    Folder, Phase, State, check_not_partly_given_back, check_one_adoption, is_used, lock_all, phase, states,
-    with_stores,
+    Folder, Phase, State, check_not_partly_given_back, check_one_adoption, is_used, lock_all, may_be_used, phase,
+    states, with_stores,
 };
 use super::guards::{self, Guards};
 use super::histories::{self, BRING_BACK, Ends, HALF_BACK};
@@ -139,7 +139,7 @@ impl Adopted {
         }
         for folder in &self.folders {
             // Only what has surely served nobody may be removed.
-            if folder.state()?.map_or_else(|| is_used(&folder.home), |_| is_abandoned) {
+            if folder.state()?.map_or_else(|| may_be_used(&folder.home), |_| is_abandoned) {
                 let place = folder.set_home_aside(&self.folders)?;
                 warn!(path = %place.display(), "set aside the files of Ottla's earlier run. Keep them until you have seen that no record is missing. {BRING_BACK}");
             }

@@ -41,6 +41,7 @@ mod share_tests;
 mod signals;
 mod stalls;
 mod started;
+mod stays_closed;
 mod systemd;
 mod tasks;
 mod upkeep;
@@ -278,6 +279,7 @@ impl Node {
         let adopted = adoption::prepare(&config).await?;
         let config = adopted.with_kafkas_defaults(config)?;
         let (directories, unusable) = log_dirs::find(&config)?;
+        directories.iter().try_for_each(|directory| stays_closed::check_directory(&config, directory))?;
         directories.iter().for_each(|directory| crate::store::spare::prepare_checks(directory));
         backups::check_restore(&config, &directories)?;
         let left_out: Vec<PathBuf> = unusable.iter().map(|(path, _)| path.clone()).collect();
@@ -332,8 +334,13 @@ impl Node {
             lag_time_max: replicator_options(&config).lag_time_max,
             metrics: Arc::clone(&metrics),
         };
-        let replicas = match backups::open_replicas(options).await {
-            Ok(replicas) => Arc::new(replicas),
+        let opened = backups::open_replicas(options).await.and_then(|replicas| {
+            // Only now, because that can leave a mark.
+            let notes = last_run::read_notes(&config, &log_dirs::offline(&stores))?;
+            Ok((Arc::new(replicas), rewinds::is_restore_unfinished(&config, &notes)))
+        });
+        let (replicas, is_restored) = match opened {
+            Ok(opened) => opened,
             Err(error) => {
                 close(&stores, Some(&cluster)).await;
                 return Err(error);
@@ -356,6 +363,9 @@ impl Node {
         let groups = coordinators::groups(log.clone(), &config, &clock, &metrics);
         let of_transactions = ReplicaLog { topic: TRANSACTION_STATE_TOPIC, ..log.clone() };
         let transactions = coordinators::transactions(Arc::clone(&groups), of_transactions, &config, &clock, &metrics);
+        if is_restored {
+            transactions.note_restore();
+        }
         let schemas = SchemaRegistry::new(log.clone(), Arc::clone(&groups), Arc::clone(&clock));
         let log = ReplicaLog { topic: SHARE_GROUP_STATE_TOPIC, ..log };
         let share_groups = coordinators::share_groups(groups, log, &config, &clock, &metrics);

@@ -46,7 +46,7 @@ impl DeadRuns {
         for path in loose_file::list(&folder).map_err(|error| failed(&folder, &error))?.iter().rev() {
             let file = match LooseFile::open(path) {
                 Err(StoreError::Damaged { .. }) => continue,
-                Err(_) if !path.is_there() => continue,
+                Err(_) if !path.may_be_there() => continue,
                 opened => Rc::new(opened?),
             };
             for run in file.contents()?.runs.into_iter().rev() {

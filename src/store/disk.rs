@@ -86,7 +86,7 @@ impl DiskStore {
         let path = options.path.clone();
         let failed = |error| OpenError::Io { path: path.clone(), error };
         let records = path.join("records");
-        let is_new = !records.is_there_as_folder();
+        let is_new = !records.try_is_there().map_err(failed)?;
         if is_new && was_opened(&path) {
             if !options.may_lose_records() {
                 return Err(OpenError::lost_records(&path));

@@ -210,7 +210,7 @@ fn id_in_records(path: &Path) -> io::Result<Option<Uuid>> {
 pub fn has_records(path: &Path) -> bool {
     let folder = path.join("records");
     let entries = std::fs::read_dir(&folder).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-    let Ok(entries) = entries else { return folder.is_there_as_folder() };
+    let Ok(entries) = entries else { return folder.may_be_there() };
     let is_written = |name: &Path| {
         let mut first = [0; 1];
         let read = File::open(name).and_then(|file| file.read_at(&mut first, FILE_HEADER_BYTES as u64));

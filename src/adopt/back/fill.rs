@@ -6,7 +6,7 @@ use std::fs;
 use super::ancestry::{Ancestry, MetadataStore};
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, folder_name, is_home};
 use crate::config::meta_properties::{OWN, random_id_text};
-use crate::folder::{ADOPTION, BARRIER, EARLIER_NOTES, Folder, Phase, State, if_there, is_used, remove, sync};
+use crate::folder::{ADOPTION, BARRIER, EARLIER_NOTES, Folder, Phase, State, if_there, may_be_used, remove, sync};
 use crate::guards::Guards;
 use crate::histories::Ends;
 use crate::records::Dialect;
@@ -44,7 +44,7 @@ pub(super) fn begin(plain: &Folder, all: &[Folder]) -> Result<Folder, AdoptError
     let path = &plain.path;
     // An earlier attempt may have ended before it moved anything.
     for name in names(path)?.iter().filter(|name| *name == UNFINISHED || is_home(&path.join(name))) {
-        if !is_used(&path.join(name)) {
+        if !may_be_used(&path.join(name)) {
             remove(path, name)?;
         }
     }

@@ -28,8 +28,8 @@ use crate::cluster::MetadataImage;
 use crate::config::BrokerConfig;
 use crate::config::meta_properties;
 use crate::folder::{
-    Folder, Phase, check_all_there, check_not_partly_given_back, check_one_adoption, has_store, lock_all, phase_of_all,
-    states, with_stores,
+    Folder, Phase, check_all_there, check_not_partly_given_back, check_one_adoption, lock_all, may_have_store,
+    phase_of_all, states, with_stores,
 };
 use crate::histories::{self, HALF_BACK, NO_WAY_BACK};
 use crate::records::{self, GivenBack, KafkasFiles, Layout, OtherFiles};
@@ -81,7 +81,7 @@ impl Node {
     }
 
     fn stores(&self) -> Vec<PathBuf> {
-        self.all.iter().map(|folder| folder.home.clone()).filter(|home| has_store(home)).collect()
+        self.all.iter().map(|folder| folder.home.clone()).filter(|home| may_have_store(home)).collect()
     }
 
     /// Refuses if a folder is missing, or if Kafka has a history of its own.

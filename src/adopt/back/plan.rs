@@ -383,7 +383,8 @@ fn uncompared_logs(node: &Node, image: &MetadataImage, here: &LocalStarts) -> Op
 
 /// Without other replicas, nothing brings these records back. But a group in another log directory may be ahead now.
 fn lost_end(node: &Node) -> Option<String> {
-    let has_lost_writes = |home: &PathBuf| home.join(LOST_END).is_there() || Mark::KeptLaterWrites.is_in(home);
+    let has_lost_writes =
+        |home: &PathBuf| home.join(LOST_END).may_be_there() || Mark::KeptLaterWrites.path_in(home).may_be_there();
     node.stores().iter().any(has_lost_writes).then(|| {
         "this node has lost its newest writes, after a power failure or a disk error. Start Ottla without clients, reset the offsets of groups with a negative lag, and stop it".to_owned()
     })

@@ -152,7 +152,7 @@ impl View {
 }
 
 fn stored_view(folders: &[Folder], note: Option<&Note>) -> Result<Option<View>, AdoptError> {
-    let Some(path) = folders.iter().map(|folder| folder.home.join(QUORUM)).find(|path| path.is_there()) else {
+    let Some(path) = folders.iter().map(|folder| folder.home.join(QUORUM)).find(|path| path.may_be_there()) else {
         return Ok(None);
     };
     // RocksDB would begin an empty database there.

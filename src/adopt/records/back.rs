@@ -23,7 +23,7 @@ use super::stage::Stage;
 use super::survey::{KafkaLog, read_offsets, survey};
 use super::undo::incomplete_partitions;
 use super::walk::Walk;
-use super::{Progress, RecordsError, at, damaged, parent, sync_names, write_note};
+use super::{Progress, RecordsError, at, damaged, is_there, parent, sync_names, write_note};
 use crate::cluster::MetadataImage;
 use crate::config::kafka_folder::is_home;
 use crate::log::compaction::CLEAN_END;
@@ -39,7 +39,6 @@ use crate::replica::rows::{self, rank_of_copy};
 use crate::store::{Health, PartitionRow, ReadRequest, RecordStore, Run, StateKind, StoreError};
 use crate::types::id::uuid_text;
 use crate::types::limits::RUN_TARGET_BYTES;
-use crate::types::path_ext::PathExt;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// Kafka's retention deletes whole segments, and their indexes must fit into `segment.index.bytes`.
@@ -512,7 +511,7 @@ impl Back<'_> {
         directory.log_starts.insert(key.clone(), replica.row.log_start_offset);
         directory.changed_from.insert(key.clone(), 0);
         // A folder of this name can only be that of an earlier topic.
-        if directory.outdated.insert(key) && stage.target.is_there() {
+        if directory.outdated.insert(key) && is_there(&stage.target)? {
             directory.plan.push(Removal { folder: ".".into(), files: vec![format!("{topic}-{partition}")], cut: None });
         }
         self.done_bytes += replica.row.size_bytes;

@@ -8,7 +8,7 @@ use super::install::{OTHER_STAGE, STAGE};
 use super::listing::{is_leftover, names, partition_of};
 use super::side_files::{CLEAN_ENDS, CLEAN_STOP, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use super::undo::incomplete_partitions;
-use super::{RecordsError, if_there, parent, repaired, sync_names};
+use super::{RecordsError, if_there, is_there, parent, repaired, sync_names};
 use crate::store::RecordStore;
 use crate::store::io::borrowed::{KEPT, LIST, is_segment};
 use crate::types::path_ext::PathExt;
@@ -26,7 +26,7 @@ pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
             repaired::keep_segments(store, Some(&origins))?;
             Some(origins)
         }
-        Ok(None) if store.path().join(LIST).is_there() => {
+        Ok(None) if is_there(&store.path().join(LIST))? => {
             repaired::keep_segments(store, None)?;
             None
         }
@@ -63,12 +63,12 @@ pub fn kept_folders(log_dir: &Path) -> Result<Vec<String>, RecordsError> {
     let all = names(log_dir)?
         .into_iter()
         .filter(|name| partition_of(name).is_some() || is_leftover(name) || name.ends_with(repaired::SUFFIX));
-    let may_have_records = |folder: &Path| folder.is_there_as_folder() && has_records(folder).unwrap_or(true);
+    let may_have_records = |folder: &Path| !folder.is_there_as_file() && has_records(folder).unwrap_or(true);
     Ok(all.filter(|name| may_have_records(&log_dir.join(name))).collect())
 }
 
 fn has_records(folder: &Path) -> Result<bool, RecordsError> {
     let is_empty = |path: &Path| fs::metadata(path).is_ok_and(|file| file.len() == 0);
-    Ok(folder.is_there()
+    Ok(is_there(folder)?
         && names(folder)?.iter().map(|name| folder.join(name)).any(|path| is_segment(&path) && !is_empty(&path)))
 }

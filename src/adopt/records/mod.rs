@@ -55,6 +55,7 @@ use std::path::{Path, PathBuf};
 
 use crate::store::StoreError;
 use crate::store::io::sync_folder;
+use crate::types::path_ext::PathExt;
 
 /// Hears often how many bytes are done, and how many there are.
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
@@ -72,6 +73,10 @@ pub enum RecordsError {
 /// Adds the path to an error.
 fn at(path: &Path) -> impl Fn(io::Error) -> RecordsError + '_ {
     |error| RecordsError::Io { path: path.to_owned(), error }
+}
+
+fn is_there(path: &Path) -> Result<bool, RecordsError> {
+    path.try_is_there().map_err(at(path))
 }
 
 fn damaged(path: &Path, what: impl Into<String>) -> RecordsError {

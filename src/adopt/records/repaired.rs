@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::import::{Origin, is_on_trial};
 use super::listing::{Listing, SegmentFiles, names, partition_of};
-use super::{RecordsError, at, if_there, parent, sync_names, write_note};
+use super::{RecordsError, at, if_there, is_there, parent, sync_names, write_note};
 use crate::config::meta_properties::REPAIRED;
 use crate::folder::NOTE_BYTES;
 use crate::store::check::Broken;
@@ -90,7 +90,7 @@ impl Segment {
 
 fn segments_in(log_dir: &Path, folder: &str, mut end_offset: i64) -> Result<Vec<Segment>, RecordsError> {
     let mut segments = Vec::new();
-    if log_dir.join(folder).is_there_as_folder() {
+    if is_there(&log_dir.join(folder))? {
         for files in Listing::read(&log_dir.join(folder))?.segments.into_iter().rev() {
             let base_offset = files.base_offset;
             segments.push(Segment { folder: folder.to_owned(), files, end_offset });

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::install::{OTHER_STAGE, PLAN, Removal};
 use super::listing::names;
 use super::side_files::{Offsets, checkpoint_text};
-use super::{RecordsError, at, if_there, parent, sync_names, write_note};
+use super::{RecordsError, at, if_there, is_there, parent, sync_names, write_note};
 use crate::config::meta_properties;
 use crate::types::path_ext::PathExt;
 
@@ -55,7 +55,7 @@ impl Stage {
     /// For a folder in this one, which Kafka need not have yet.
     pub(super) fn folder(&self, name: &str) -> Result<Self, RecordsError> {
         let target = self.target.join(name);
-        let ownership = if target.is_there() { Ownership::of(&target)? } else { self.ownership };
+        let ownership = if is_there(&target)? { Ownership::of(&target)? } else { self.ownership };
         let stage = Self::begin(self.path.join(name), target, ownership)?;
         ownership.give(&File::open(&stage.path).map_err(at(&stage.path))?);
         Ok(stage)
@@ -115,9 +115,11 @@ impl OtherFiles {
         files.iter().try_for_each(|(name, content)| stage.write(name, content))?;
 
         let mut plan = Vec::new();
-        if stage.target.is_there() {
-            let files =
-                names(&stage.target)?.into_iter().filter(|name| stage.target.join(name).is_there_as_file()).collect();
+        if is_there(&stage.target)? {
+            let files = names(&stage.target)?
+                .into_iter()
+                .filter(|name| !stage.target.join(name).is_there_as_folder())
+                .collect();
             plan.push(Removal { folder: folder.to_owned(), files, cut: None });
         }
         write_note(&self.0.path.join(PLAN), &plan)

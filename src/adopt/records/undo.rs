@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::install::{REPLACED, move_one};
 use super::listing::partition_of;
-use super::{RecordsError, at, damaged, if_there, read_note, sync_names, write_note};
+use super::{RecordsError, at, damaged, if_there, is_there, read_note, sync_names, write_note};
 use crate::store::io::borrowed::{self, KEPT, Locations, Pair, Paths, Verdict, is_same_file, is_segment, read_list};
 use crate::store::spare;
 use crate::types::path_ext::PathExt;
@@ -121,7 +121,7 @@ pub fn link_borrowed(store_dir: &Path, paths: &Paths) -> Result<BTreeSet<String>
         }
     }
 
-    if kept.is_there() {
+    if is_there(&kept)? {
         sync_names(&kept)?;
         sync_names(store_dir)?;
     }

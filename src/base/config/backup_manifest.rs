@@ -9,10 +9,11 @@ use std::io;
 use std::path::Path;
 
 use super::directory_history::{self, FOLDER, Mark};
+use super::directory_notes::DirectoryNotes;
 use super::meta_properties::{self, QUORUM};
 use crate::types::path_ext::PathExt;
 
-const FILE: &str = "manifest.json";
+pub(super) const MANIFEST: &str = "manifest.json";
 
 /// These only have to exist, because a start writes them again.
 const SETTINGS: [&str; 3] = [meta_properties::FILE, meta_properties::OWN, "secure/token"];
@@ -25,7 +26,7 @@ type Manifest = BTreeMap<String, u64>;
 /// # Errors
 /// When it cannot be read or written.
 pub fn write(directory: &Path) -> io::Result<()> {
-    let exists = |name: &&str| directory.join(name).is_there();
+    let exists = |name: &&str| directory.join(name).may_be_there();
     let mut manifest: Manifest = SETTINGS.into_iter().filter(exists).map(|name| (name.to_owned(), 0)).collect();
 
     for folder in ["records", QUORUM].into_iter().filter(exists) {
@@ -38,7 +39,7 @@ pub fn write(directory: &Path) -> io::Result<()> {
             }
         }
     }
-    directory_history::write(directory, FILE, &manifest)?;
+    directory_history::write(directory, MANIFEST, &manifest)?;
     Mark::OpenedBackup.put(directory, false)
 }
 
@@ -48,43 +49,44 @@ pub fn write(directory: &Path) -> io::Result<()> {
 /// # Errors
 /// When the directory cannot be written.
 pub fn allow_changes(directory: &Path) -> io::Result<bool> {
-    let has_list = directory.join(FOLDER).join(FILE).is_there();
+    let has_list = directory.join(FOLDER).join(MANIFEST).try_is_there()?;
     Mark::OpenedBackup.put(directory, has_list).map(|()| has_list)
 }
 
-/// Whether the directory is a backup that still has its list.
-pub fn is_unchecked(directory: &Path) -> bool {
-    directory.join(FOLDER).join(FILE).is_there() && directory_history::is_backup(directory) == Some(true)
+/// Without a list, a directory has no [`lack`].
+pub fn may_be_in(directory: &Path) -> bool {
+    directory.join(FOLDER).join(MANIFEST).may_be_there()
 }
 
 /// Says what the directory lacks, if it is an incomplete copy of a backup.
-pub fn lack(directory: &Path) -> Option<String> {
-    let path = directory.join(FOLDER).join(FILE);
+pub fn lack(notes: &DirectoryNotes) -> Option<String> {
     // 0.2.0 leaves the list in a backup that it runs on.
-    let is_backup = directory_history::is_backup(directory);
-    if is_backup == Some(false) {
-        return None;
-    }
-
-    let manifest = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Manifest>(&bytes)?));
-    let what = match manifest {
-        Ok(manifest) => first_lack(directory, &manifest)?,
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => return None,
-        // A failing disk, and nothing says that it has a backup.
-        Err(_) if is_backup.is_none() && !path.is_there() => return None,
-        Err(error) => format!("{FOLDER}/{FILE} cannot be read: {error}"),
+    let bytes = notes.manifest().filter(|_| !notes.is_used())?;
+    let what = match serde_json::from_slice(bytes) {
+        Ok(manifest) => first_lack(notes, &manifest)?,
+        Err(_) if bytes.is_empty() => format!("{FOLDER}/{MANIFEST} is empty, so a part may not have reached the disk"),
+        Err(error) => format!("{FOLDER}/{MANIFEST} cannot be read: {error}"),
     };
-    Some(format!("{} is an incomplete copy of a backup ({what})", directory.display()))
+    Some(format!("{} is an incomplete copy of a backup ({what})", notes.path().display()))
 }
 
-fn first_lack(directory: &Path, manifest: &Manifest) -> Option<String> {
+/// Lets [`lack`] report this copy from now on. Most full disks still take that.
+///
+/// # Errors
+/// When the directory cannot be written.
+pub fn note_incomplete(directory: &Path) -> io::Result<()> {
+    directory_history::write_bytes(directory, MANIFEST, &[])
+}
+
+fn first_lack(notes: &DirectoryNotes, manifest: &Manifest) -> Option<String> {
+    let directory = notes.path();
     // A start notices that by itself, and gets the metadata from the other nodes.
-    let has_lost_quorum = !directory.join(QUORUM).is_there();
+    let has_lost_quorum = !notes.has(QUORUM);
     // An open store replaces its index files, and deletes record files that hold nothing any more.
-    let was_opened = Mark::OpenedBackup.is_in(directory);
+    let was_opened = notes.has_mark(Mark::OpenedBackup);
     let may_have_changed = |name: &str| {
         let is_kept_record_file = Path::new(name).extension().is_some_and(|kind| kind == "rec" || kind == "kafka")
-            && directory.join(name).is_there();
+            && directory.join(name).may_be_there();
         was_opened && name.starts_with("records/") && !is_kept_record_file
     };
     let is_excused = |name: &str| (has_lost_quorum && name.starts_with(QUORUM)) || may_have_changed(name);
@@ -103,11 +105,11 @@ fn first_lack(directory: &Path, manifest: &Manifest) -> Option<String> {
 /// When the list stays.
 pub fn remove(directory: &Path) -> io::Result<bool> {
     let folder = directory.join(FOLDER);
-    if !folder.join(FILE).try_exists()? {
+    if !folder.join(MANIFEST).try_exists()? {
         return Ok(false);
     }
 
-    fs::remove_file(folder.join(FILE))?;
+    fs::remove_file(folder.join(MANIFEST))?;
     Mark::OpenedBackup.put(directory, false)?;
     File::open(folder)?.sync_all().map(|()| true)
 }

@@ -8,6 +8,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use super::ConfigError;
+use super::directory_notes::DirectoryNotes;
+use crate::types::path_ext::PathExt;
 
 /// Hidden, so that older versions do not take it for a file of another program.
 pub const FILE: &str = ".cluster.json";
@@ -26,8 +28,20 @@ impl ClusterNote {
     /// # Errors
     /// There are only damaged copies.
     pub fn find(directories: &[PathBuf]) -> Result<Option<Self>, ConfigError> {
+        Self::read_first(directories.iter().map(|directory| directory.join(FILE)).filter(|path| path.is_there()))
+    }
+
+    /// As [`Self::find`], but no error hides a copy.
+    ///
+    /// # Errors
+    /// There are only damaged copies.
+    pub fn find_in(all: &[DirectoryNotes]) -> Result<Option<Self>, ConfigError> {
+        Self::read_first(all.iter().filter(|notes| notes.has(FILE)).map(|notes| notes.path().join(FILE)))
+    }
+
+    fn read_first(paths: impl Iterator<Item = PathBuf>) -> Result<Option<Self>, ConfigError> {
         let mut found = Ok(None);
-        for path in directories.iter().map(|directory| directory.join(FILE)).filter(|path| path.exists()) {
+        for path in paths {
             match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Self>(&bytes)?)) {
                 Ok(note) => return Ok(Some(note)),
                 Err(error) => {

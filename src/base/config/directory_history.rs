@@ -15,15 +15,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tracing::warn;
 
-use super::meta_properties::{
-    self, BACKUP, LAST_RUN, MetaError, OLDER_BACKUP, OWN, QUORUM, STOPPED, boot_id, random_id_text,
-};
+use super::directory_notes::DirectoryNotes;
+use super::meta_properties::{self, BACKUP, LAST_RUN, MetaError, OWN, QUORUM, random_id_text};
 use crate::types::id::uuid_text;
 use crate::types::path_ext::PathExt;
 
 /// A folder, because 0.2.0 takes unknown files for another program's, and `cp backup/*` leaves hidden ones out.
 pub const FOLDER: &str = "history";
-const FILE: &str = "generations.json";
+pub(super) const GENERATIONS: &str = "generations.json";
 
 /// The year 2020. Some archivers give all files one fixed time before that.
 const EARLIEST_BACKUP: Duration = Duration::from_secs(1_577_836_800);
@@ -40,37 +39,24 @@ struct History {
 }
 
 struct Directory<'a> {
-    path: &'a Path,
+    notes: &'a DirectoryNotes,
     id: String,
     /// `None` if it is new, or if only versions up to 0.2.0 have used it.
     history: Option<History>,
 }
 
 impl<'a> Directory<'a> {
-    /// `None` if it has no data, or has lost its history. That must not keep the others from starting, unless one
-    /// of them has just been restored.
-    fn read(path: &'a Path, all: &[PathBuf]) -> Result<Option<Self>, MetaError> {
-        // One that cannot be looked at is compared, too.
-        let has_data = [OWN, QUORUM].iter().any(|name| path.join(name).try_exists().unwrap_or(true));
-        let id = match meta_properties::read(path) {
+    /// `None` if it has no data.
+    fn of(notes: &'a DirectoryNotes) -> Result<Option<Self>, MetaError> {
+        let id = match meta_properties::read(notes.path()) {
             Err(error @ MetaError::Io { .. }) => return Err(error),
             read => read.ok().flatten().and_then(|meta| meta.directory_id),
         };
-        let Some(id) = id.filter(|_| has_data) else { return Ok(None) };
+        let Some(id) = id.filter(|_| notes.has(OWN) || notes.has(QUORUM)) else { return Ok(None) };
 
-        let history = match read_note(&path.join(FOLDER).join(FILE)) {
-            // A damaged file proves as little as a missing one.
-            Ok(bytes) => serde_json::from_slice(&bytes).ok(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(source) if all.iter().any(|one| is_backup(one) == Some(true)) => {
-                return Err(MetaError::Io { path: path.join(FOLDER).join(FILE), source });
-            }
-            Err(error) => {
-                warn!(path = %path.display(), %error, "cannot compare this log directory with the others");
-                return Ok(None);
-            }
-        };
-        Ok(Some(Self { path, id: uuid_text(id), history }))
+        // A damaged file proves as little as a missing one.
+        let history = notes.generations().and_then(|bytes| serde_json::from_slice(bytes).ok());
+        Ok(Some(Self { notes, id: uuid_text(id), history }))
     }
 
     fn generation_of(&self, id: &str) -> u64 {
@@ -81,11 +67,11 @@ impl<'a> Directory<'a> {
         let histories = self.history.as_ref().zip(other.history.as_ref());
         let is_other_history = match histories {
             Some((own, others)) => own.id != others.id,
-            None if is_backup(self.path) != Some(true) => false,
-            None if is_backup(other.path) == Some(false) => true,
+            None if !self.notes.is_backup() => false,
+            None if other.notes.is_used() => true,
             // Only one of the two backups is by 0.2.0.
-            None if self.history.is_some() => is_backup(other.path) == Some(true),
-            None if other.history.is_none() && self.id != other.id => return misfit_by_times(self.path, other.path),
+            None if self.history.is_some() => other.notes.is_backup(),
+            None if other.history.is_none() && self.id != other.id => return misfit_by_times(self.notes, other.notes),
             None => false,
         };
         if is_other_history {
@@ -97,48 +83,22 @@ impl<'a> Directory<'a> {
 
     /// Returns whether it is on the disk.
     fn store(&self, history: &History) -> bool {
-        let written = write(self.path, FILE, history);
+        let written = write(self.notes.path(), GENERATIONS, history);
         if let Err(error) = &written {
-            warn!(path = %self.path.display(), %error, "cannot raise the generation of this log directory");
+            warn!(path = %self.notes.path().display(), %error, "cannot raise the generation of this log directory");
         }
         written.is_ok()
     }
 }
 
-/// A note that cannot be read counts as lost, and is replaced. One failed call must not be enough for that.
-fn read_note(path: &Path) -> io::Result<Vec<u8>> {
-    match fs::read(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => fs::read(path),
-        read => read,
-    }
-}
-
-/// Whether `ottla store backup` has made the directory, and no broker has run on it since. `None` if it does not say.
-pub fn is_backup(directory: &Path) -> Option<bool> {
-    let last_run = String::from_utf8(read_note(&directory.join(LAST_RUN)).ok()?).ok()?;
-    Some([BACKUP, OLDER_BACKUP].contains(&last_run.trim()))
-}
-
-/// Whether the machine has restarted while the broker ran. A note that cannot be read may say so.
-pub fn has_lost_power(directory: &Path) -> bool {
-    match fs::read_to_string(directory.join(LAST_RUN)) {
-        Ok(last) => last.trim() != STOPPED && boot_id().is_some_and(|now| last.trim() != now),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-        // A directory that is wholly unreadable is offline. It keeps its note for the start at which it returns.
-        Err(_) => fs::read(directory.join(super::meta_properties::FILE)).is_ok(),
-    }
-}
-
 /// Compares two backups of 0.2.0, which gave them no id. But it saved the records of all directories before it finished
 /// any, which the times of their files show. Without that proof, they do not fit.
-fn misfit_by_times(one: &Path, other: &Path) -> Option<&'static str> {
-    let is_saved =
-        |directory: &Path| fs::read_to_string(directory.join(LAST_RUN)).is_ok_and(|text| text.trim() == BACKUP);
-    if !is_saved(one) || !is_saved(other) {
+fn misfit_by_times(one: &DirectoryNotes, other: &DirectoryNotes) -> Option<&'static str> {
+    if one.last_run() != Some(BACKUP) || other.last_run() != Some(BACKUP) {
         return None;
     }
 
-    let are_original = has_kept_times(one) && has_kept_times(other);
+    let are_original = one.has_kept_times() && other.has_kept_times();
     match finishing(one).zip(finishing(other)) {
         Some((own, others)) if are_original => (own.end < others.start).then_some("is not from the same backup as"),
         // They were moved. Copies that are made one after the other do not overlap.
@@ -150,15 +110,16 @@ fn misfit_by_times(one: &Path, other: &Path) -> Option<&'static str> {
 }
 
 /// When the records of this backup were saved, and when `last.run` was written. `None` if the times cannot be a backup's.
-fn finishing(directory: &Path) -> Option<Range<SystemTime>> {
+fn finishing(notes: &DirectoryNotes) -> Option<Range<SystemTime>> {
+    let directory = notes.path();
     let time = |name: &str| fs::metadata(directory.join(name)).ok()?.modified().ok();
 
     let copied = time(meta_properties::FILE)?;
     let end = time(LAST_RUN)?;
 
-    let (start, own_copied) = if directory.join(OWN).is_there() {
+    let (start, own_copied) = if notes.has(OWN) {
         (time("records")?, time(OWN)?)
-    } else if has_kept_times(directory) {
+    } else if notes.has_kept_times() {
         (copied.checked_sub(METADATA_DELAY)?, copied)
     } else {
         // It has only metadata. A backup creates all its folders first.
@@ -166,12 +127,6 @@ fn finishing(directory: &Path) -> Option<Range<SystemTime>> {
     };
     let times = [start, copied, own_copied, end];
     (times.is_sorted() && start > UNIX_EPOCH + EARLIEST_BACKUP).then_some(start..end)
-}
-
-/// Whether the directory is a copy with the times of its original, as `cp -a` makes it.
-pub fn has_kept_times(directory: &Path) -> bool {
-    let is_kept = |file: fs::Metadata| Ok(file.modified()? < file.created()?);
-    fs::metadata(directory.join(LAST_RUN)).and_then(is_kept).unwrap_or(false)
 }
 
 /// A fact about earlier starts, as a file in [`FOLDER`].
@@ -230,6 +185,7 @@ impl Mark {
         directory.join(FOLDER).join(self.name())
     }
 
+    /// Only for a mark whose absence is the careful answer. [`DirectoryNotes::has_mark`] is for the others.
     pub fn is_in(self, directory: &Path) -> bool {
         self.path_in(directory).is_there()
     }
@@ -237,35 +193,37 @@ impl Mark {
     /// # Errors
     /// When the directory cannot be written.
     pub fn put(self, directory: &Path, is_there: bool) -> io::Result<()> {
-        match (self.is_in(directory), is_there) {
+        let path = self.path_in(directory);
+        match is_there {
+            _ if path.try_is_there().is_ok_and(|was_there| was_there == is_there) => Ok(()),
             // Each start of a controller leaves this one, and must not wait for an fsync.
-            (false, true) if matches!(self, Self::AskedWithoutNodes) => {
+            true if matches!(self, Self::AskedWithoutNodes) => {
                 fs::create_dir_all(directory.join(FOLDER))?;
-                fs::write(self.path_in(directory), "")
+                fs::write(path, "")
             }
             // Most full disks still take an empty file.
-            (false, true) => write_bytes(directory, self.name(), &[]),
-            (true, false) => fs::remove_file(self.path_in(directory)),
-            _ => Ok(()),
+            true => write_bytes(directory, self.name(), &[]),
+            false => fs::remove_file(path),
         }
     }
 }
 
 /// A single directory has nothing to be compared with.
-fn read_several(paths: &[PathBuf]) -> impl Iterator<Item = Result<Directory<'_>, MetaError>> {
-    paths.iter().filter(|_| paths.len() > 1).filter_map(|path| Directory::read(path, paths).transpose())
+fn of_several(all: &[DirectoryNotes]) -> impl Iterator<Item = Result<Directory<'_>, MetaError>> {
+    all.iter().filter(|_| all.len() > 1).filter_map(|notes| Directory::of(notes).transpose())
 }
 
 /// Says which two directories are from different times, if any are.
 ///
 /// # Errors
 /// When one cannot be read. It may work again a moment later, so it cannot be left out.
-pub fn misfit(paths: &[PathBuf]) -> Result<Option<String>, MetaError> {
-    let directories: Vec<Directory<'_>> = read_several(paths).collect::<Result<_, _>>()?;
+pub fn misfit(all: &[DirectoryNotes]) -> Result<Option<String>, MetaError> {
+    let directories: Vec<Directory<'_>> = of_several(all).collect::<Result<_, _>>()?;
     for one in &directories {
         for other in &directories {
             if let Some(relation) = one.misfit_with(other) {
-                return Ok(Some(format!("{} {relation} {}", one.path.display(), other.path.display())));
+                let (one, other) = (one.notes.path().display(), other.notes.path().display());
+                return Ok(Some(format!("{one} {relation} {other}")));
             }
         }
     }
@@ -278,7 +236,12 @@ pub fn advance(paths: &[PathBuf]) -> bool {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _turn = ONE_AT_A_TIME.lock();
 
-    let directories: Vec<Directory<'_>> = read_several(paths).flatten().collect();
+    let read = |path: &PathBuf| {
+        let notes = DirectoryNotes::read(path);
+        notes.inspect_err(|error| warn!(%error, "cannot raise the generation of this log directory")).ok()
+    };
+    let notes: Vec<DirectoryNotes> = paths.iter().filter_map(read).collect();
+    let directories: Vec<Directory<'_>> = of_several(&notes).flatten().collect();
     let known = || directories.iter().filter_map(|directory| directory.history.as_ref());
     let id = known().next().map_or_else(random_id_text, |history| history.id.clone());
 
@@ -288,7 +251,7 @@ pub fn advance(paths: &[PathBuf]) -> bool {
         *highest = (*highest).max(*generation);
     }
 
-    let mut are_all_written = true;
+    let mut are_all_written = notes.len() == paths.len();
     // Each directory raises its own generation before the others hear of it.
     for directory in &directories {
         let mut next = common.clone();
@@ -314,7 +277,7 @@ pub fn advance(paths: &[PathBuf]) -> bool {
 /// When one cannot be written.
 pub fn note_backup(paths: &[PathBuf]) -> io::Result<()> {
     let history = History { id: random_id_text(), generations: BTreeMap::new() };
-    paths.iter().try_for_each(|path| write(path, FILE, &history))
+    paths.iter().try_for_each(|path| write(path, GENERATIONS, &history))
 }
 
 /// Copies a file in [`FOLDER`] to another directory, if it exists.
@@ -345,7 +308,7 @@ pub fn unfinished(path: &Path) -> PathBuf {
     name.into()
 }
 
-fn write_bytes(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn write_bytes(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let folder = directory.join(FOLDER);
     if !folder.try_exists()? {
         fs::create_dir(&folder)?;
@@ -359,19 +322,4 @@ fn write_bytes(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
 
     fs::rename(unfinished, folder.join(name))?;
     File::open(folder)?.sync_all()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_unreadable_note_of_the_last_run_counts_as_a_power_failure() {
-        let folder = tempfile::tempdir().unwrap();
-        assert!(!has_lost_power(folder.path()));
-        fs::create_dir(folder.path().join(LAST_RUN)).unwrap();
-        assert!(!has_lost_power(folder.path()), "an offline directory would fence clients at each start");
-        fs::write(folder.path().join(crate::config::meta_properties::FILE), "").unwrap();
-        assert!(has_lost_power(folder.path()));
-    }
 }

@@ -8,6 +8,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use crate::config::container::APACHE_CLUSTER_ID;
+use crate::config::directory_notes::DirectoryNotes;
 use crate::config::{directory_history, kafka_folder, properties};
 use crate::types::BrokerId;
 use crate::types::id::{uuid_from_text, uuid_text};
@@ -158,21 +159,30 @@ pub fn find_metadata(
     is_alone: bool,
     has_records: impl Fn(&Path) -> bool,
 ) -> Result<Metadata, MetaError> {
-    let has_log = |directory: &Path| {
-        directory.join(QUORUM).join("CURRENT").is_there_as_file() && !directory.join(METADATA_LOST).is_there()
-    };
-    if has_log(configured) {
+    if has_log(configured)? {
         return Ok(Metadata::Here);
     }
     let configured = configured.to_owned();
-    if let Some(found) = directories.iter().find(|directory| has_log(directory)).cloned() {
-        return Err(MetaError::MetadataElsewhere { found, configured });
+    for directory in directories {
+        if has_log(directory)? {
+            return Err(MetaError::MetadataElsewhere { found: directory.clone(), configured });
+        }
     }
     match directories.iter().find(|directory| has_records(directory)).cloned() {
         None => Ok(Metadata::None),
         Some(records) if is_alone => Err(MetaError::MetadataLost { path: configured, records }),
         Some(_) => Ok(Metadata::Lost),
     }
+}
+
+fn has_log(directory: &Path) -> Result<bool, MetaError> {
+    Ok(is_there(&directory.join(QUORUM).join("CURRENT"))? && !is_there(&directory.join(METADATA_LOST))?)
+}
+
+/// # Errors
+/// The disk does not say.
+pub fn is_there(path: &Path) -> Result<bool, MetaError> {
+    path.try_is_there().map_err(|source| MetaError::Io { path: path.to_owned(), source })
 }
 
 /// The node has its metadata from the others.
@@ -186,7 +196,7 @@ pub const BACKED_UP: &[&str] =
     &[FILE, FIRST_USERS, REPAIRED, METADATA_LOST, SIBLINGS, MET_BROKERS, super::cluster_note::FILE, "secure"];
 
 /// Says in each log directory which ones the node has: a line with id and path for each. Hidden, so that older versions do not take it for a file of another program.
-const SIBLINGS: &str = ".log.dirs";
+pub(super) const SIBLINGS: &str = ".log.dirs";
 
 /// Finds directories that were in use and are empty now: their volumes are not mounted, or their disks were replaced. Returns the others, and the reason for each that is left out.
 ///
@@ -197,7 +207,7 @@ pub fn leave_out_unmounted(directories: Vec<PathBuf>) -> Result<(Vec<PathBuf>, V
     for directory in &directories {
         if let Some(meta) = read(directory)? {
             present.extend(meta.directory_id.map(uuid_text));
-            known.extend(siblings(directory));
+            known.extend(siblings_in(&DirectoryNotes::read(directory)?));
         }
     }
     let is_unmounted = |directory: &PathBuf| {
@@ -216,17 +226,24 @@ pub fn leave_out_unmounted(directories: Vec<PathBuf>) -> Result<(Vec<PathBuf>, V
     Ok((used, left_out))
 }
 
-/// The ids and paths of all directories of the node that uses this one, if it has several.
+/// The ids and paths of all directories of the node that uses this one, if it has several and the note can be read.
 pub fn siblings(directory: &Path) -> Vec<(String, PathBuf)> {
-    let text = fs::read_to_string(directory.join(SIBLINGS)).unwrap_or_default();
+    parse_siblings(&fs::read_to_string(directory.join(SIBLINGS)).unwrap_or_default())
+}
+
+fn siblings_in(notes: &DirectoryNotes) -> Vec<(String, PathBuf)> {
+    parse_siblings(notes.siblings().unwrap_or_default())
+}
+
+fn parse_siblings(text: &str) -> Vec<(String, PathBuf)> {
     text.lines().filter_map(|line| line.split_once(' ')).map(|(id, path)| (id.to_owned(), path.into())).collect()
 }
 
 /// Notes in each directory which ones there are. Those that are `left_out` keep their lines, or the next start would
 /// take their empty mount points for new disks.
-fn note_siblings(directories: &[PathBuf], ids: &[Uuid], left_out: &[PathBuf]) {
+fn note_siblings(directories: &[PathBuf], ids: &[Uuid], left_out: &[PathBuf]) -> Result<(), MetaError> {
     let mut all: Vec<(String, PathBuf)> = ids.iter().map(|id| uuid_text(*id)).zip(directories.to_vec()).collect();
-    let known: Vec<(String, PathBuf)> = directories.iter().flat_map(|directory| siblings(directory)).collect();
+    let known: Vec<(String, PathBuf)> = DirectoryNotes::read_all(directories)?.iter().flat_map(siblings_in).collect();
     for missing in left_out {
         let is_same = |path: &Path| kafka_folder::configured(path) == kafka_folder::configured(missing);
         all.extend(known.iter().find(|(_, path)| is_same(path)).cloned());
@@ -243,6 +260,7 @@ fn note_siblings(directories: &[PathBuf], ids: &[Uuid], left_out: &[PathBuf]) {
             tracing::warn!(path = %path.display(), %error, "cannot note the log directories");
         }
     }
+    Ok(())
 }
 
 /// Notes that the metadata is lost, until [`has_metadata_again`]. Gives the directory a new id: a voter that has lost its log has forgotten its vote too, so it must
@@ -415,7 +433,7 @@ pub fn settle_without(
         directory_ids.push(id);
     }
     if directories.len() > 1 {
-        note_siblings(directories, &directory_ids, left_out);
+        note_siblings(directories, &directory_ids, left_out)?;
     }
     Ok(Settled { cluster_id, directory_ids })
 }

@@ -26,6 +26,7 @@ use crate::config::container::APACHE_CLUSTER_ID;
 use crate::config::kafka_folder::{self, KafkaIdentity};
 use crate::config::listener::SecurityProtocol;
 use crate::config::meta_properties::{self, MetaProperties};
+use crate::config::secure_folder;
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings};
 use crate::security::dial::Dialer;
 use crate::types::BrokerId;
@@ -72,10 +73,8 @@ pub enum SecureError {
     OnlyBroker,
     #[error("{0} is set, but --secure chooses it: remove one of them")]
     Chosen(&'static str),
-    #[error(
-        "this broker ran with --secure before. Without it, whoever connects could do everything. Start it with --secure or OTTLA_SECURE=true. If you want an open broker, delete {0}"
-    )]
-    Forgotten(PathBuf),
+    #[error("{0}")]
+    Forgotten(String),
     #[error(
         "the folder of this node is empty, but {0} looks for a controller at its address: it was in a cluster before. To come back, start it with --join or OTTLA_JOIN, and the file secure/token of another node. To begin a new cluster, stop the nodes of the old one first"
     )]
@@ -124,14 +123,9 @@ fn identity_of_kafka(home: &Path) -> Option<MetaProperties> {
 /// # Errors
 /// [`SecureError::Forgotten`].
 pub fn check_not_forgotten(config: &BrokerConfig) -> Result<(), SecureError> {
-    let mut folders = config.log_dirs().into_iter().map(|folder| folder.join("secure"));
-    // A folder that this user cannot read may have a token. People delete the token to get new passwords.
-    let has = |folder: &Path, name: &str| folder.join(name).try_exists().unwrap_or_else(|_| folder.is_there());
-    let was_closed = |folder: &PathBuf| has(folder, "token") || has(folder, "librdkafka.properties");
-    match folders.find(|folder| !config.has_authorizer() && was_closed(folder)) {
-        Some(folder) => Err(SecureError::Forgotten(folder)),
-        None => Ok(()),
-    }
+    // The start looks again, when it knows which directories it can read.
+    let refusal = config.log_dirs().iter().find_map(|path| secure_folder::refusal(config, path).ok()?);
+    refusal.map_or(Ok(()), |refusal| Err(SecureError::Forgotten(refusal.to_string())))
 }
 
 /// Before the first start in a folder. With a token, the node gets the id that it had before it lost its disk. Without one, it must not begin a second cluster

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::{FAILED, REFUSED, file_owner};
 use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
+use crate::config::directory_notes::DirectoryNotes;
 use crate::config::meta_properties::{self, LAST_RUN};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, kafka_folder};
 use crate::log::repair::{remove_damaged, unplaced_batches};
@@ -136,7 +137,7 @@ impl StoreCommand {
         }
 
         // A backup has no index, and the warning of that would sound like damage.
-        if !paths.iter().all(|path| directory_history::is_backup(path) == Some(true)) {
+        if !paths.iter().all(|path| DirectoryNotes::read(path).is_ok_and(|notes| notes.is_backup())) {
             print_warnings();
         }
         let mut code = 0;
@@ -145,10 +146,10 @@ impl StoreCommand {
         for path in paths.iter().take(count) {
             let result = match self {
                 Self::Check(_) => keeping_manifest(path, || check(path)),
-                Self::Repair { options, .. } => match backup_manifest::lack(path) {
+                Self::Repair { options, .. } => lack_of(path).and_then(|lack| match lack {
                     Some(lack) => go_on_without(path, *options, &lack),
                     None => keeping_manifest(path, || repair(path, *options)),
-                },
+                }),
                 Self::Backup { to, .. } => back_up(&paths, to),
                 Self::Strays { remove, only, .. } => keeping_manifest(path, || strays(path, *remove, only)),
             };
@@ -201,8 +202,16 @@ fn keeping_manifest(path: &Path, command: impl FnOnce() -> Result<u8, String>) -
     result
 }
 
+fn lack_of(path: &Path) -> Result<Option<String>, String> {
+    // A dying disk needs these commands most, so its other notes may be unreadable.
+    if !backup_manifest::may_be_in(path) {
+        return Ok(None);
+    }
+    DirectoryNotes::read(path).map(|notes| backup_manifest::lack(&notes)).map_err(|error| error.to_string())
+}
+
 fn check_complete(path: &Path) -> Result<(), String> {
-    match backup_manifest::lack(path) {
+    match lack_of(path)? {
         Some(lack) => Err(format!("{lack}. Copy it again, or keep what is there with `ottla store repair`")),
         None => Ok(()),
     }
@@ -225,11 +234,12 @@ fn mark_copies(originals: &[PathBuf], copies: &[PathBuf], notes: &[SavedNotes]) 
         pairs().try_for_each(|(from, to)| directory_history::copy(from, to, note))?;
     }
     directory_history::note_backup(copies)?;
+
     for mark in directory_history::Mark::BACKED_UP {
-        pairs().try_for_each(|(from, to)| mark.put(to, mark.is_in(from)))?;
+        pairs().try_for_each(|(from, to)| mark.put(to, mark.path_in(from).try_is_there()?))?;
     }
-    let has_kept_later_writes = originals.iter().any(|path| directory_history::Mark::KeptLaterWrites.is_in(path));
-    if has_kept_later_writes || may_be_from_different_times(originals) {
+    let has_kept_later_writes = |path: &PathBuf| directory_history::Mark::KeptLaterWrites.path_in(path).may_be_there();
+    if originals.iter().any(has_kept_later_writes) || may_be_from_different_times(originals) {
         copies.iter().try_for_each(|copy| directory_history::Mark::LostWrites.put(copy, true))?;
     }
     copies.iter().try_for_each(|copy| backup_manifest::write(copy))
@@ -237,14 +247,14 @@ fn mark_copies(originals: &[PathBuf], copies: &[PathBuf], notes: &[SavedNotes]) 
 
 /// Their copies get one history, which would hide that. Groups that are ahead of their records would then skip new ones.
 fn may_be_from_different_times(paths: &[PathBuf]) -> bool {
-    let may_lack_writes = |path: &PathBuf| {
-        directory_history::Mark::LostWrites.is_in(path)
-            || path.join(meta_properties::LOST_END).is_there()
-            || directory_history::has_lost_power(path)
+    let may_lack_writes = |notes: &DirectoryNotes| {
+        notes.has_mark(directory_history::Mark::LostWrites) || notes.lost_end().is_some() || notes.has_lost_power()
+    };
+    let fit = |all: Vec<DirectoryNotes>| {
+        !all.iter().any(may_lack_writes) && matches!(directory_history::misfit(&all), Ok(None))
     };
     // A running broker raises the generations while they are read, so one look can be wrong.
-    let is_misfit = || (0..2).all(|_| !matches!(directory_history::misfit(paths), Ok(None)));
-    paths.len() > 1 && (paths.iter().any(may_lack_writes) || is_misfit())
+    paths.len() > 1 && !(0..2).any(|_| DirectoryNotes::read_all(paths).is_ok_and(fit))
 }
 
 /// The place of a log directory's backup. If there are several, each gets a folder with its path as the name.

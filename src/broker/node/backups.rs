@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
 
-use super::NodeError;
 use super::overrules::{self, Overrule};
+use super::{NodeError, last_run, stays_closed};
 use crate::cluster::quorum::storage::QuorumStorage;
 use crate::cluster::{Backup, MetadataImage};
 use crate::config::directory_history::Mark;
-use crate::config::listener::SecurityProtocol;
+use crate::config::directory_notes::DirectoryNotes;
 use crate::config::meta_properties::{LAST_RUN, MetaError, OLDER_BACKUP, OWN};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, meta_properties};
 use crate::replica::ReplicaManager;
@@ -23,7 +23,6 @@ use crate::replica::manager::newest_copies::Differences;
 use crate::store::moment;
 use crate::store::{Health, RecordStore, StoreAdmin, tells_of_loss};
 use crate::types::BrokerId;
-use crate::types::path_ext::PathExt;
 
 /// The format version of 0.2.0, which starts a moved folder at once.
 const FORMAT_OF_0_2: u8 = 6;
@@ -40,48 +39,55 @@ const PAUSE_FACTOR: u32 = 20;
 /// # Errors
 /// When the directories are from different times, or one is an incomplete copy of a backup.
 pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> Result<(), NodeError> {
-    let lack = directories.iter().find_map(|directory| backup_manifest::lack(directory));
-    let problem = lack.or(directory_history::misfit(directories)?);
-    let is_overruled = problem.is_some() && Overrule::Partial.ask(config);
-    match (problem, is_overruled) {
-        (Some(problem), false) => {
-            let unasked = if config.restore_partial { ". That key counts only after a start without it" } else { "" };
-            return Err(ConfigError::Relation(format!(
-                "{problem}. Records could be missing, groups could skip new ones, and transactions could be half there. Restore all log directories, whole, from one backup. To go on with what is there, for example because other replicas have the rest, start once with ottla.restore.partial=true{unasked}"
-            ))
-            .into());
-        }
-        (Some(problem), true) => warn!(
-            "{problem}, which ottla.restore.partial allows. Groups that are ahead of their records go back. Only if an upgrade is not finalised, reset the offsets of those with a negative lag yourself, before producers start"
-        ),
-        (None, _) => {}
+    let all = DirectoryNotes::read_all(directories)?;
+    if let Some(problem) = all.iter().find_map(backup_manifest::lack).or(directory_history::misfit(&all)?) {
+        refuse_partial(config, &problem)?;
+        note_lost_writes(all.iter().filter(|notes| notes.has(OWN)).map(DirectoryNotes::path))?;
     }
 
-    if is_overruled {
-        note_lost_writes(directories.iter().map(PathBuf::as_path).filter(|path| path.join(OWN).is_there()))?;
+    // The start can replace or remove `last.run` before the quorum knows of the restore.
+    for notes in last_run::of_log_dirs(config, &all).iter().filter(|notes| notes.is_backup() && config.is_broker()) {
+        overrules::put(Mark::Restored, notes.path(), true);
     }
-    for path in directories {
-        let is_backup = directory_history::is_backup(path) == Some(true);
-        if is_backup && config.is_broker() && config.log_dirs().contains(path) {
-            // The registration replaces `last.run`, even if it cannot read it.
-            overrules::put(Mark::Restored, path, true);
-        }
-        if super::last_run::is_copy(path)
-            && let Err(error) = sync_copy(path)
-        {
-            let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-            if is_backup && (is_full || tells_of_loss(&error.to_string())) {
-                // The kernel reports that only once.
-                let source =
-                    io::Error::other(format!("a part of this copy is not on the disk ({error}): copy it again"));
-                return Err(NodeError::Directory { path: path.clone(), source });
+    all.iter().try_for_each(accept)
+}
+
+fn refuse_partial(config: &BrokerConfig, problem: &str) -> Result<(), NodeError> {
+    if !Overrule::Partial.ask(config) {
+        let unasked = if config.restore_partial { ". That key counts only after a start without it" } else { "" };
+        return Err(ConfigError::Relation(format!(
+            "{problem}. Records could be missing, groups could skip new ones, and transactions could be half there. Restore all log directories, whole, from one backup. To go on with what is there, for example because other replicas have the rest, start once with ottla.restore.partial=true{unasked}"
+        ))
+        .into());
+    }
+
+    warn!(
+        "{problem}, which ottla.restore.partial allows. Groups that are ahead of their records go back. Only if an upgrade is not finalised, reset the offsets of those with a negative lag yourself, before producers start"
+    );
+    Ok(())
+}
+
+/// The directory has passed the checks. If it is a copy, the broker relies on it from now on.
+fn accept(notes: &DirectoryNotes) -> Result<(), NodeError> {
+    let path = notes.path();
+    if notes.is_copy()
+        && let Err(error) = sync_copy(path)
+    {
+        let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        if notes.is_backup() && (is_full || tells_of_loss(&error.to_string())) {
+            // The kernel reports that only once.
+            if let Err(error) = backup_manifest::note_incomplete(path) {
+                warn!(path = %path.display(), %error, "the next start will not notice that this copy is incomplete");
             }
-            warn!(path = %path.display(), %error, "cannot sync this copy of a log directory");
+            let source = io::Error::other(format!("a part of this copy is not on the disk ({error}): copy it again"));
+            return Err(NodeError::Directory { path: path.to_owned(), source });
         }
-        // Opening the directory reports why it cannot be written.
-        if let Err(error) = backup_manifest::remove(path) {
-            warn!(path = %path.display(), %error, "cannot remove the list of the backup's files");
-        }
+        warn!(path = %path.display(), %error, "cannot sync this copy of a log directory");
+    }
+
+    // Opening the directory reports why it cannot be written.
+    if let Err(error) = backup_manifest::remove(path) {
+        warn!(path = %path.display(), %error, "cannot remove the list of the backup's files");
     }
     Ok(())
 }
@@ -124,20 +130,20 @@ pub(super) async fn check_returned_directories(
     replicas: &ReplicaManager,
 ) -> Result<(), NodeError> {
     let Some(before) = image.broker(config.node_id).filter(|before| !before.log_dirs.is_empty()) else { return Ok(()) };
-    let is_explained = |path: &Path| {
-        let was_there = meta_properties::all_ids(path).iter().any(|id| before.log_dirs.contains(id))
-            || super::last_run::names_registration(path, before.incarnation_id);
-        let is_restored = directory_history::is_backup(path) == Some(true) || Mark::Restored.is_in(path);
-        was_there || is_restored
+    let is_explained = |notes: &DirectoryNotes| {
+        let was_there = meta_properties::all_ids(notes.path()).iter().any(|id| before.log_dirs.contains(id))
+            || last_run::names_registration(notes.path(), before.incarnation_id);
+        was_there || notes.is_backup() || notes.has_mark(Mark::Restored)
     };
     let online: Vec<_> = replicas.stores().iter().filter(|store| store.offline().is_none()).cloned().collect();
-    if online.iter().any(|store| is_explained(store.path())) {
+    let all: Vec<_> = online.iter().map(|store| DirectoryNotes::read(store.path())).collect::<Result<_, _>>()?;
+    if all.iter().any(is_explained) {
         return Ok(());
     }
 
     let is_replica = |id: &_| image.partition(id).is_some_and(|state| state.replicas.contains(&config.node_id));
     let differences = Differences::without_notes(&online, image.offset(), is_replica)?;
-    let is_overruled = online.iter().any(|store| Mark::LostWrites.is_in(store.path()));
+    let is_overruled = all.iter().any(|notes| notes.has_mark(Mark::LostWrites));
     if let Some((id, path)) = differences.outdated.first().filter(|_| !is_overruled) {
         let problem = format!(
             "{} may have an outdated copy of partition {id}: this broker last ran with another log directory, which is missing",
@@ -220,14 +226,17 @@ pub(super) fn online_directories(config: &BrokerConfig, stores: &[Arc<dyn Record
 
 /// Whether the store is from a backup, after which other controllers may have joined without this node's configuration
 /// naming them. `controller.quorum.voters` always names all.
-pub(super) fn may_have_grown(config: &BrokerConfig, store: &dyn QuorumStorage) -> Result<bool, NodeError> {
+pub(super) fn may_have_grown(
+    config: &BrokerConfig,
+    notes: &DirectoryNotes,
+    store: &dyn QuorumStorage,
+) -> Result<bool, NodeError> {
     if !Backup::is_in(store)? || !can_be_joined(config) || Overrule::Alone.ask(config) {
         return Ok(false);
     }
 
     // People upgrade on a copy of their folder, and that must keep working.
-    let directory = config.metadata_log_dir();
-    let is_upgrade = directory_history::is_backup(&directory) == Some(false) && !Mark::Joinable.is_in(&directory);
+    let is_upgrade = notes.is_used() && !notes.has_mark(Mark::Joinable);
     Ok(!is_upgrade || Backup::read(store)?.image.format_version() > FORMAT_OF_0_2)
 }
 
@@ -257,14 +266,17 @@ pub(super) async fn tell_moments(stores: Vec<Arc<dyn RecordStore>>) {
 ///
 /// # Errors
 /// Also when the broker was closed and would be open now. Such a backup lacks the folder `secure`, so only its metadata tell.
-pub(super) fn notice_older(config: &BrokerConfig, store: &dyn QuorumStorage) -> Result<(), NodeError> {
-    let path = config.metadata_log_dir().join(LAST_RUN);
-    if !fs::read_to_string(&path).is_ok_and(|text| text.trim() == OLDER_BACKUP) {
+pub(super) fn notice_older(
+    config: &BrokerConfig,
+    notes: &DirectoryNotes,
+    store: &dyn QuorumStorage,
+) -> Result<(), NodeError> {
+    if notes.last_run() != Some(OLDER_BACKUP) {
         return Ok(());
     }
+    let path = notes.path().join(LAST_RUN);
     store.mark_restored()?;
-    let is_open = !config.has_authorizer() && config.listeners.broker.iter().any(|one| !one.protocol.has_login());
-    if is_open && was_closed(&Backup::read(store)?, config.node_id) {
+    if stays_closed::would_open(config, store)? {
         return Err(ConfigError::Relation(format!(
             "this folder is the backup of a broker that let in only clients with a password, as with --secure. Now whoever connects could do everything. Start it with --secure or OTTLA_SECURE=true, or with its earlier listeners. If you want an open broker, delete {}",
             path.display()
@@ -275,17 +287,10 @@ pub(super) fn notice_older(config: &BrokerConfig, store: &dyn QuorumStorage) -> 
     Ok(fs::remove_file(&path).map_err(|source| MetaError::Io { path, source })?)
 }
 
-/// Whether the broker was last registered with the one listener of `--secure`.
-fn was_closed(backup: &Backup, node_id: BrokerId) -> bool {
-    let closed = SecurityProtocol::SaslSsl;
-    backup.image.broker(node_id).is_some_and(|broker| {
-        matches!(&broker.endpoints[..], [only] if &*only.name == "SASL_SSL" && only.security_protocol == closed as i16)
-    })
-}
-
 /// The controllers for which this start does not wait.
 pub(super) fn not_awaited(
     config: &BrokerConfig,
+    notes: &DirectoryNotes,
     store: Option<&dyn QuorumStorage>,
 ) -> Result<BTreeSet<BrokerId>, NodeError> {
     let named = left_out(config)?;
@@ -294,7 +299,7 @@ pub(super) fn not_awaited(
     // A snapshot is noticed only later, so any start among other controllers may come to wait.
     let is_backup = Backup::is_in(store)?;
     let may_wait = is_backup || config.voters.len() > 1 || can_be_joined(config);
-    let holds = (is_backup && overrules::are_nodes_named_for_backup(config))
+    let holds = (is_backup && overrules::are_nodes_named_for_backup(config, notes))
         || (may_wait && Overrule::WithoutNodes.ask(config));
     Ok(if holds { named } else { BTreeSet::new() })
 }

@@ -105,18 +105,7 @@ pub fn transactions(
     let (brokers, others) = (connections(), Box::new(connections()));
     let markers =
         Markers { replicas: Arc::clone(&log.replicas), groups, brokers, others, unfinished: Mutex::default() };
-    let coordinator = TransactionCoordinator::new(
-        markers,
-        config,
-        Arc::new(log),
-        Arc::clone(clock),
-        TransactionMetrics::new(metrics),
-    );
-
-    if rewinds::is_restore_unfinished(config) {
-        coordinator.note_restore();
-    }
-    coordinator
+    TransactionCoordinator::new(markers, config, Arc::new(log), Arc::clone(clock), TransactionMetrics::new(metrics))
 }
 
 /// Starts and stops coordinating groups and transactions when the leadership of their partitions changes.

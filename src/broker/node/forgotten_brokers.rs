@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::last_run;
 use super::metadata_notes::{self, Note};
 use crate::api::Broker;
 use crate::cluster::decide::forgotten_replicas::takes_copies_of;
 use crate::cluster::{ClusterError, MetadataImage};
+use crate::config::directory_notes::DirectoryNotes;
 use crate::types::BrokerId;
 
 /// Enough for a broker that runs already, and waits for its controller.
@@ -76,7 +76,8 @@ pub(super) async fn report(broker: &Broker) -> Result<(), ClusterError> {
 async fn let_newer_ones_go_first(broker: &Broker) {
     let config = broker.config();
     let can_have_others = config.is_controller() && !config.listeners.controller.is_empty();
-    if can_have_others && last_run::is_copy(&config.metadata_log_dir()) {
+    let may_be_copy = || DirectoryNotes::read(&config.metadata_log_dir()).ok().is_none_or(|notes| notes.is_copy());
+    if can_have_others && may_be_copy() {
         sleep(NEWER_BROKERS_COME_WITHIN).await;
     }
 }

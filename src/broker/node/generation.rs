@@ -15,6 +15,7 @@ use super::{last_run, membership};
 use crate::api::Broker;
 use crate::cluster::MetadataImage;
 use crate::config::directory_history;
+use crate::config::directory_notes::DirectoryNotes;
 use crate::store::Health;
 use crate::types::BrokerId;
 
@@ -54,15 +55,17 @@ impl Note {
 }
 
 /// The lowest generation of the directories whose broker was killed. The others show by their registration if they are old.
-pub(super) fn at_start(log_dirs: &[PathBuf]) -> Option<u64> {
-    log_dirs.iter().filter(|path| last_run::was_killed(path)).map(|path| Note::read(path).generation).min()
+pub(super) fn at_start(log_dirs: &[&DirectoryNotes]) -> Option<u64> {
+    log_dirs.iter().filter(|notes| last_run::was_killed(notes)).map(|notes| Note::read(notes.path()).generation).min()
 }
 
 /// Whether a tool has restored the file with its old mtime. `rsync -a` does so, and skips the files of
 /// [`crate::store::continuity`] if its copy is from the same run.
 pub(super) fn was_put_back(directory: &Path) -> bool {
-    let file = fs::metadata(directory.join(directory_history::FOLDER).join(FILE));
-    file.is_ok_and(|file| (file.mtime(), file.mtime_nsec()) != (file.ctime(), file.ctime_nsec()))
+    match fs::metadata(directory.join(directory_history::FOLDER).join(FILE)) {
+        Ok(file) => (file.mtime(), file.mtime_nsec()) != (file.ctime(), file.ctime_nsec()),
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
 }
 
 /// Whether other brokers had all committed records of this directory when its broker last ran.

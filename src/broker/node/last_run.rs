@@ -21,7 +21,8 @@ use super::{generation, overrules};
 use crate::cluster::decide::losses::{ANY_REGISTRATION, FoundDirectory};
 use crate::cluster::decide::rewinds::UNKNOWN_REGISTRATION;
 use crate::config::BrokerConfig;
-use crate::config::directory_history::{self, Mark};
+use crate::config::directory_history::Mark;
+use crate::config::directory_notes::DirectoryNotes;
 use crate::config::meta_properties::{
     self, LAST_REGISTRATION, LAST_RUN, LOST_END, MetaError, REPAIRED, STOPPED, boot_id,
 };
@@ -36,59 +37,69 @@ const LOOK: Duration = Duration::from_millis(250);
 const MOST_REGISTRATIONS: usize = 16;
 
 /// The registrations from which the directory still has everything. [`ANY_REGISTRATION`] if an older version ran last.
-fn whole_since(directory: &Path) -> Vec<Uuid> {
-    let last = fs::read_to_string(directory.join(LAST_RUN)).ok();
-    let last = last.as_deref().map(str::trim);
-    let has_stopped = last == Some(STOPPED);
-    if directory.join(REPAIRED).is_there() || !(has_stopped || boot_id().is_none_or(|now| last == Some(&now))) {
+fn whole_since(notes: &DirectoryNotes) -> Vec<Uuid> {
+    let has_kept_power = notes.has_stopped() || boot_id().is_none() || notes.has_run_in_this_boot();
+    if notes.has(REPAIRED) || !has_kept_power {
         return Vec::new();
     }
-    let path = directory.join(LAST_REGISTRATION);
-    let text = match fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound && last.is_some() => return vec![ANY_REGISTRATION],
-        Err(_) => return Vec::new(),
-    };
-    let mut lines = text.lines();
-    let inode = lines.next().and_then(|line| line.parse::<u64>().ok());
-    // A copy that was made while the broker ran is older than the records that it acknowledged later.
-    let is_original = || fs::metadata(&path).is_ok_and(|file| Some(file.ino()) == inode);
-    if !has_stopped && !is_original() {
-        return Vec::new();
+
+    match notes.last_registration() {
+        None => Vec::from_iter(notes.last_run().map(|_| ANY_REGISTRATION)),
+        // A copy that was made while the broker ran is older than the records that it acknowledged later.
+        Some(_) if !notes.has_stopped() && notes.has_same_inode() != Some(true) => Vec::new(),
+        Some(text) => text.lines().skip(1).filter_map(|line| Uuid::parse_str(line).ok()).collect(),
     }
-    lines.filter_map(|line| Uuid::parse_str(line).ok()).collect()
 }
 
-/// The directories that have the two files. Older versions look for them in the one with the quorum's log. One that is offline is left out: its volume may not be
-/// mounted.
+/// The directories that have the two files. Older versions look for them in the one with the quorum's log. An empty one
+/// is left out: its volume may not be mounted.
 pub fn directories(config: &BrokerConfig) -> Vec<PathBuf> {
     let (mut directories, metadata) = (config.log_dirs(), config.metadata_log_dir());
     if !directories.contains(&metadata) {
         directories.push(metadata);
     }
-    directories.retain(|directory| directory.join(meta_properties::FILE).is_file());
+    directories.retain(|directory| directory.join(meta_properties::FILE).may_be_there());
     directories
 }
 
+/// The notes of the [`directories`]. An offline one that cannot be read keeps them for the start at which it returns.
+///
+/// # Errors
+/// Another one cannot be read.
+pub(super) fn read_notes(config: &BrokerConfig, offline: &[PathBuf]) -> Result<Vec<DirectoryNotes>, MetaError> {
+    let read = |path: &PathBuf| match DirectoryNotes::read(path) {
+        Err(_) if offline.contains(path) => None,
+        Ok(notes) if !notes.has(meta_properties::FILE) => None,
+        notes => Some(notes),
+    };
+    directories(config).iter().filter_map(read).collect()
+}
+
+/// Those of `log.dirs`, without a directory that only has the metadata.
+pub(super) fn of_log_dirs<'a>(config: &BrokerConfig, all: &'a [DirectoryNotes]) -> Vec<&'a DirectoryNotes> {
+    let log_dirs = config.log_dirs();
+    all.iter().filter(|notes| log_dirs.iter().any(|path| path == notes.path())).collect()
+}
+
 /// Whether the last process has not stopped properly, but the directory seems to have all that it wrote.
-pub(super) fn was_killed(directory: &Path) -> bool {
-    let has_stopped = fs::read_to_string(directory.join(LAST_RUN)).is_ok_and(|text| text.trim() == STOPPED);
-    !has_stopped && !whole_since(directory).is_empty()
+pub(super) fn was_killed(notes: &DirectoryNotes) -> bool {
+    !notes.has_stopped() && !whole_since(notes).is_empty()
 }
 
 /// Whether a directory that seems to be a killed broker's may be an earlier state of it.
-pub(super) fn is_kill_unproven(directory: &Path) -> bool {
-    was_killed(directory) && (!continuity::is_proven(directory) || generation::was_put_back(directory))
+pub(super) fn is_kill_unproven(notes: &DirectoryNotes) -> bool {
+    was_killed(notes) && (!continuity::is_proven(notes.path()) || generation::was_put_back(notes.path()))
 }
 
 /// Whether the metadata may be from a snapshot. Call it before their store is opened.
-pub(super) fn may_be_snapshot(metadata_dir: &Path, store: &Path) -> bool {
+pub(super) fn may_be_snapshot(notes: &DirectoryNotes, store: &Path) -> bool {
+    let metadata_dir = notes.path();
     let was_put_back = was_log_put_back(store);
     if matches!(was_put_back, Ok(true)) {
         // The store replaces its log when it opens, and this start may end right after that.
         overrules::put(Mark::MetadataPutBack, metadata_dir, true);
     }
-    !continuity::is_proven(metadata_dir) || was_put_back.unwrap_or(true) || Mark::MetadataPutBack.is_in(metadata_dir)
+    !continuity::is_proven(metadata_dir) || was_put_back.unwrap_or(true) || notes.has_mark(Mark::MetadataPutBack)
 }
 
 /// The quorum's store has noted what [`may_be_snapshot`] has said.
@@ -107,30 +118,6 @@ fn was_log_put_back(store: &Path) -> io::Result<bool> {
         }
     }
     Ok(false)
-}
-
-/// Whether the directory was copied while its broker ran, in this boot of the machine. A reboot may change inodes too.
-pub(super) fn is_copy_of_running(directory: &Path) -> bool {
-    let last = fs::read_to_string(directory.join(LAST_RUN)).unwrap_or_default();
-    has_other_inode(directory) && boot_id().is_some_and(|now| last.trim() == now)
-}
-
-/// Whether the directory may have been copied since a broker has used it.
-pub(super) fn is_copy(directory: &Path) -> bool {
-    directory_history::is_backup(directory) == Some(true)
-        || has_other_inode(directory)
-        || directory_history::has_kept_times(directory)
-}
-
-fn has_other_inode(directory: &Path) -> bool {
-    let path = directory.join(LAST_REGISTRATION);
-    let noted = fs::read_to_string(&path).ok().and_then(|text| text.lines().next()?.parse::<u64>().ok());
-    noted.zip(fs::metadata(&path).ok()).is_some_and(|(inode, file)| file.ino() != inode)
-}
-
-/// Whether `ottla store repair` may have cut records out since the last registration.
-pub fn was_repaired(directory: &Path) -> bool {
-    directory.join(REPAIRED).is_there()
 }
 
 /// The registration makes the quorum forget a missing directory, and the broker names the missing replicas only after
@@ -152,26 +139,27 @@ pub fn note_missing_directory(directories: &[PathBuf]) {
 /// When a directory's `meta.properties` cannot be read.
 pub fn begin_all(
     log_dirs: &[PathBuf],
-    directories: &[PathBuf],
+    directories: &[DirectoryNotes],
     incarnation: Uuid,
     needs_proof: bool,
 ) -> Result<Vec<FoundDirectory>, MetaError> {
     // Older versions kept the files in one directory for all.
-    let is_older = directories.iter().any(|directory| whole_since(directory) == [ANY_REGISTRATION]);
+    let is_older = directories.iter().any(|notes| whole_since(notes) == [ANY_REGISTRATION]);
     let mut found = Vec::with_capacity(log_dirs.len());
-    for directory in directories {
-        let has_files = || directory.join(LAST_RUN).is_there() || directory.join(LAST_REGISTRATION).is_there();
-        let whole_since = match is_older && !has_files() {
+    for notes in directories {
+        let directory = notes.path();
+        let has_files = notes.has(LAST_RUN) || notes.has(LAST_REGISTRATION);
+        let whole_since = match is_older && !has_files {
             true => vec![ANY_REGISTRATION],
-            false if needs_proof && is_kill_unproven(directory) => {
+            false if needs_proof && is_kill_unproven(notes) => {
                 tracing::info!(directory = %directory.display(), "nothing proves that this directory has not gone back to a snapshot, so the unclean shutdown counts as a power failure");
                 Vec::new()
             }
-            false if directory.join(LOST_END).is_there() || Mark::LostDirectory.is_in(directory) => Vec::new(),
-            false => whole_since(directory),
+            false if notes.has(LOST_END) || notes.has_mark(Mark::LostDirectory) => Vec::new(),
+            false => whole_since(notes),
         };
         begin(directory, incarnation, &whole_since);
-        if log_dirs.contains(directory) {
+        if log_dirs.iter().any(|path| path == directory) {
             let id = meta_properties::read(directory)?.and_then(|meta| meta.directory_id).unwrap_or_default();
             found.push(FoundDirectory { id, whole_since });
         }
@@ -229,7 +217,8 @@ fn remove_mark(directory: &Path, name: &str) {
 /// Calls [`end`] for the directories whose records this run has served. The others may still have the only sign of a
 /// power failure or a restore: one that was mounted too late, or those of a broker that has run as a controller only.
 pub(super) fn end_all(config: &BrokerConfig, online: &[PathBuf]) {
-    let is_brokers = |directory: &Path| directory.join(LAST_REGISTRATION).is_there() || disk::has_records(directory);
+    let is_brokers =
+        |directory: &Path| directory.join(LAST_REGISTRATION).may_be_there() || disk::has_records(directory);
     let is_served = |directory: &Path| config.is_broker() || !is_brokers(directory);
     for directory in directories(config).iter().filter(|one| online.contains(one) && is_served(one)) {
         end(directory);
@@ -273,7 +262,7 @@ pub fn suspect(directory: &Path) {
 
 pub(super) fn forget_registrations(directory: &Path, waits: bool) {
     // Without this file, its volume is not mounted.
-    if directory.join(meta_properties::FILE).is_there_as_file() && !note(directory, LAST_REGISTRATION, &[], waits) {
+    if directory.join(meta_properties::FILE).may_be_there() && !note(directory, LAST_REGISTRATION, &[], waits) {
         // This works on a full disk, too. Without the file, the directory counts as one that lacks records.
         let _ = fs::remove_file(directory.join(LAST_RUN));
     }
@@ -320,6 +309,18 @@ mod tests {
     const FIRST: Uuid = Uuid::from_u128(1);
     const SECOND: Uuid = Uuid::from_u128(2);
 
+    fn notes(directory: &Path) -> DirectoryNotes {
+        DirectoryNotes::read(directory).unwrap()
+    }
+
+    fn whole_since(directory: &Path) -> Vec<Uuid> {
+        super::whole_since(&notes(directory))
+    }
+
+    fn has_rewind(directory: &Path, needs_proof: bool) -> bool {
+        super::super::rewinds::find(&[&notes(directory)], 1, needs_proof).is_some()
+    }
+
     fn run(directory: &Path, incarnation: Uuid) {
         begin(directory, incarnation, &whole_since(directory));
         registered(directory, incarnation, false);
@@ -354,17 +355,17 @@ mod tests {
         fs::create_dir(directory.join(format!("{LAST_RUN}.tmp"))).unwrap();
         run(directory, SECOND);
         assert_eq!(whole_since(directory), NOTHING);
-        assert!(super::super::rewinds::find(&[directory.to_owned()], false).is_some());
+        assert!(has_rewind(directory, false));
     }
 
     #[test]
     fn a_start_that_ends_early_does_not_turn_a_kill_into_a_power_failure() {
         let folder = tempfile::tempdir().unwrap();
         let directory = folder.path();
-        let has_lost_end = |needs_proof| super::super::rewinds::find(&[directory.to_owned()], needs_proof).is_some();
+        let has_lost_end = |needs_proof| has_rewind(directory, needs_proof);
         run(directory, FIRST);
         let _ = fs::remove_dir_all(directory.join(crate::config::directory_history::FOLDER));
-        assert!(is_kill_unproven(directory));
+        assert!(is_kill_unproven(&notes(directory)));
 
         for _ in 0..2 {
             assert_eq!((has_lost_end(false), has_lost_end(true)), (false, true));

@@ -8,6 +8,7 @@ use tracing::error;
 
 use super::{NodeError, generation, last_run, membership};
 use crate::config::BrokerConfig;
+use crate::config::directory_notes::DirectoryNotes;
 use crate::config::meta_properties::{self, MetaError, Metadata};
 use crate::store::disk::{DiskBacklog, DiskStore, StoreOptions, has_records};
 use crate::store::offline::OfflineStore;
@@ -28,7 +29,7 @@ pub(super) fn find(config: &BrokerConfig) -> Result<(Vec<PathBuf>, Unusable), No
         fs::create_dir_all(path)?;
         match meta_properties::read(path) {
             Err(error @ MetaError::Io { .. }) => Err(io::Error::other(error)),
-            _ => fs::read_dir(path).map(drop),
+            _ => DirectoryNotes::read(path).map(drop).map_err(io::Error::other),
         }
     };
     let (mut used, mut unusable) = (Vec::new(), Vec::new());
@@ -54,6 +55,11 @@ pub(super) fn find(config: &BrokerConfig) -> Result<(Vec<PathBuf>, Unusable), No
         }
         None => Ok((used, unusable)),
     }
+}
+
+/// The log directories whose stores did not open.
+pub(super) fn offline(stores: &[Arc<dyn RecordStore>]) -> Vec<PathBuf> {
+    stores.iter().filter(|store| store.offline().is_some()).map(|store| store.path().to_owned()).collect()
 }
 
 /// Opens every log directory. Blocks: after a kill, it reads the records that the index does not contain yet. If one cannot be opened, its partitions are offline, and

@@ -12,7 +12,7 @@ use std::{fs, io};
 use tracing::{debug, info, warn};
 use uuid::Uuid;
 
-use super::{NodeError, backups, generation, last_run, quorum_note, rewinds};
+use super::{NodeError, backups, generation, last_run, log_dirs, quorum_note, rewinds, stays_closed};
 use crate::adopt::back::HAS_KAFKAS_FILES;
 use crate::adopt::{Adopted, Folder, meeting};
 use crate::api::Broker;
@@ -29,10 +29,11 @@ use crate::cluster::{
 };
 use crate::config::cluster_note::ClusterNote;
 use crate::config::directory_history::Mark;
+use crate::config::directory_notes::DirectoryNotes;
 use crate::config::first_features;
 use crate::config::listener::{HostPort, Listener};
 use crate::config::meta_properties::{self, MetaError, Metadata};
-use crate::config::{BrokerConfig, DeclaredUser, backup_manifest};
+use crate::config::{BrokerConfig, DeclaredUser};
 use crate::coordinator::internal_topic;
 use crate::peers::PeerTransport;
 use crate::peers::leader::Caller;
@@ -43,7 +44,6 @@ use crate::status::shared_addresses::{DIFFERENT_ADDRESSES, shared_addresses};
 use crate::store::{Health, RecordStore, disk};
 use crate::types::BrokerId;
 use crate::types::id::{uuid_from_text, uuid_text};
-use crate::types::path_ext::PathExt;
 use crate::types::time::SharedClock;
 
 /// The folder of the quorum's log, in the metadata directory.
@@ -59,6 +59,8 @@ pub(super) struct Identity {
     has_lost_metadata: bool,
     /// The directories that Kafka has used.
     pub adopted: Arc<Adopted>,
+    /// The log directories that this start cannot use.
+    pub left_out: Vec<PathBuf>,
 }
 
 impl Identity {
@@ -74,7 +76,8 @@ impl Identity {
     ) -> Result<Self, NodeError> {
         let metadata_dir = config.metadata_log_dir();
         // The only controller in the configuration may be another node.
-        let has_no_peer = is_alone(config) && (others(config).is_empty() || !has_joined(config)?);
+        let has_no_peer =
+            is_alone(config) && (others(config).is_empty() || !has_joined(&read_log_dirs(config, left_out)?)?);
         let has_lost_metadata = config.is_controller()
             && adopted.inheritance.is_none()
             && meta_properties::find_metadata(directories, &metadata_dir, has_no_peer, disk::has_records)?
@@ -93,7 +96,13 @@ impl Identity {
         if config.is_controller() && !directory_id.is_nil() {
             directory_id = id_of_log(&quorum_directory, directory_id)?;
         }
-        Ok(Self { cluster_id: Arc::from(meta.cluster_id), directory_id, has_lost_metadata, adopted })
+        Ok(Self {
+            cluster_id: Arc::from(meta.cluster_id),
+            directory_id,
+            has_lost_metadata,
+            adopted,
+            left_out: left_out.to_vec(),
+        })
     }
 }
 
@@ -103,7 +112,7 @@ const LOG_OWNER: &str = ".quorum";
 /// The directory's id. It gets a new one if the quorum's log was deleted: without the log, the voter must not come back under its old identity.
 fn id_of_log(directory: &Path, id: Uuid) -> Result<Uuid, MetaError> {
     let is_owner = owns_log(directory, id)?;
-    if !is_owner || directory.join(QUORUM_FOLDER).is_there() {
+    if !is_owner || meta_properties::is_there(&directory.join(QUORUM_FOLDER))? {
         return Ok(id);
     }
     warn!(directory = %directory.display(), "the quorum's log was deleted: this controller comes back as a new voter");
@@ -148,11 +157,21 @@ pub(super) fn is_alone(config: &BrokerConfig) -> bool {
     config.is_broker() && config.is_controller() && voters(config).len() <= 1
 }
 
+/// Also those that are not formatted yet.
+fn read_log_dirs(config: &BrokerConfig, left_out: &[PathBuf]) -> Result<Vec<DirectoryNotes>, MetaError> {
+    let mut log_dirs = config.log_dirs();
+    log_dirs.retain(|path| !left_out.contains(path));
+    DirectoryNotes::read_all(&log_dirs)
+}
+
 /// Whether a cluster has taken this node in.
-fn has_joined(config: &BrokerConfig) -> Result<bool, NodeError> {
-    let directories = config.log_dirs();
-    Ok(ClusterNote::find(&directories)?.is_some_and(|note| note.has_joined)
-        || directories.iter().any(|directory| directory.join(meta_properties::JOINED).is_there()))
+fn has_joined(log_dirs: &[DirectoryNotes]) -> Result<bool, NodeError> {
+    for notes in log_dirs {
+        if meta_properties::is_there(&notes.path().join(meta_properties::JOINED))? {
+            return Ok(true);
+        }
+    }
+    Ok(ClusterNote::find_in(log_dirs)?.is_some_and(|note| note.has_joined))
 }
 
 fn address(address: &HostPort) -> String {
@@ -228,7 +247,9 @@ pub(super) async fn open_cluster(
     links: Arc<Links>,
 ) -> Result<Arc<Cluster>, NodeError> {
     let metadata_dir = config.metadata_log_dir();
-    let may_be_snapshot = last_run::may_be_snapshot(&metadata_dir, &metadata_dir.join(QUORUM_FOLDER));
+    let notes = DirectoryNotes::read(&metadata_dir)?;
+    let log_dirs = read_log_dirs(config, &identity.left_out)?;
+    let may_be_snapshot = last_run::may_be_snapshot(&notes, &metadata_dir.join(QUORUM_FOLDER));
 
     let store: Option<Arc<dyn QuorumStorage>> = match config.is_controller() {
         true => {
@@ -236,7 +257,8 @@ pub(super) async fn open_cluster(
             if store.notice_copy()? {
                 info!(path = %config.metadata_log_dir().display(), "this folder is a copy, so it counts as a backup");
             }
-            backups::notice_older(config, &store)?;
+            backups::notice_older(config, &notes, &store)?;
+            stays_closed::check_left_out(config, &store, &identity.left_out)?;
             Some(Arc::new(store))
         }
         false => None,
@@ -257,7 +279,7 @@ pub(super) async fn open_cluster(
     let level = |name: &str, highest: i16| chosen.get(name).copied().unwrap_or(highest);
     let finalized =
         features::SUPPORTED.iter().map(|(name, _, highest)| (Arc::from(*name), level(name, *highest))).collect();
-    let note = ClusterNote::find(&config.log_dirs())?;
+    let note = ClusterNote::find_in(&log_dirs)?;
     let options = ClusterOptions {
         may_be_snapshot,
         node_id: config.node_id,
@@ -279,11 +301,13 @@ pub(super) async fn open_cluster(
             is_id_made_up: config.cluster_id().is_none(),
             remembered_quorum: quorum_note::read(config)?,
             is_self_managed: note.is_some(),
-            joins: has_joined(config)?,
-            may_have_grown: store.as_deref().map_or(Ok(false), |store| backups::may_have_grown(config, store))?,
+            joins: has_joined(&log_dirs)?,
+            may_have_grown: store
+                .as_deref()
+                .map_or(Ok(false), |store| backups::may_have_grown(config, &notes, store))?,
             has_lost_metadata: identity.has_lost_metadata,
         },
-        restores_without: backups::not_awaited(config, store.as_deref())?,
+        restores_without: backups::not_awaited(config, &notes, store.as_deref())?,
         transport,
         store,
         clock,
@@ -386,22 +410,27 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     // Groups load from now on, and no time is confirmed yet.
     broker.groups.environment().limit_expiry(0);
 
-    let mut directories = last_run::directories(&config);
+    let offline = log_dirs::offline(broker.replicas.stores());
+    let mut notes = last_run::read_notes(&config, &offline)?;
     let is_alone = broker.cluster.image().is_only_broker(broker.id);
-    // One that did not open counts as missing, so that other brokers lead its partitions. A backup that nobody has
-    // checked must stay one, or the next start would not check it either.
-    let stores = broker.replicas.stores();
-    let is_offline = |path: &PathBuf| stores.iter().any(|store| store.path() == path && store.offline().is_some());
-    directories.retain(|path| !is_offline(path) || (is_alone && !backup_manifest::is_unchecked(path)));
 
     broker.replicas.partitions().iter().for_each(|partition| partition.doubt_log_end());
-    broker.cluster.set_generation(generation::at_start(&config.log_dirs()));
+    let (of_log_dirs, configured_count) = (last_run::of_log_dirs(&config, &notes), config.log_dirs().len());
+    broker.cluster.set_generation(generation::at_start(&of_log_dirs));
     let needs_proof = broker.cluster.image().elects_only_with_proof();
     // Fencing stops transactional producers and some consumers, so a mere kill must not cause it.
-    let certain_rewind = rewinds::find(&config.log_dirs(), false);
-    let rewind = rewinds::find(&config.log_dirs(), needs_proof);
-    let found = last_run::begin_all(&config.log_dirs(), &directories, broker.cluster.incarnation_id(), needs_proof)?;
-    let fences_after = if is_alone { rewinds::begin_fences(broker, certain_rewind, &found) } else { None };
+    let certain_rewind = rewinds::find(&of_log_dirs, configured_count, false);
+    let rewind = rewinds::find(&of_log_dirs, configured_count, needs_proof);
+    let unfenced = rewinds::unfenced(&notes);
+
+    // One that did not open counts as missing, so that other brokers lead its partitions. A backup that nobody has
+    // checked must stay one, or the next start would not check it either.
+    let stays = |one: &DirectoryNotes| is_alone && !one.is_backup() && meta_properties::read(one.path()).is_ok();
+    notes.retain(|one| !offline.iter().any(|path| path == one.path()) || stays(one));
+    let directories: Vec<PathBuf> = notes.iter().map(|one| one.path().to_owned()).collect();
+    let found = last_run::begin_all(&config.log_dirs(), &notes, broker.cluster.incarnation_id(), needs_proof)?;
+    let fences_after =
+        if is_alone { rewinds::begin_fences(broker, certain_rewind.max(unfenced), &found) } else { None };
     let mut features = features::supported();
     if config.starts_cordoned() {
         features.insert(CORDONED.into(), (1, 1));
@@ -422,9 +451,9 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
         log_dirs: found.iter().map(|directory| directory.id).collect(),
     };
     let heartbeats = Duration::from_millis(time_ms(config.broker_heartbeat_interval_ms));
-    let was_repaired = directories.iter().any(|directory| last_run::was_repaired(directory));
+    let was_repaired = notes.iter().any(|one| one.has(meta_properties::REPAIRED));
     let (replicas, incarnation) = (Arc::clone(&broker.replicas), broker.cluster.incarnation_id());
-    let has_missed_directory = directories.iter().any(|directory| Mark::LostDirectory.is_in(directory));
+    let has_missed_directory = notes.iter().any(|one| one.has_mark(Mark::LostDirectory));
     if losses::compare(&broker.cluster.image(), broker.id, incarnation, &found).directory {
         last_run::note_missing_directory(&directories);
     }

@@ -13,12 +13,12 @@ use std::{fs, io};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::last_run;
 use crate::api::Broker;
 use crate::cluster::decide::forgotten_replicas::is_first_start_after_restore;
 use crate::cluster::metadata::balance::NodeMark;
 use crate::cluster::{ClusterError, MetadataImage};
 use crate::config::directory_history::{self, unfinished};
+use crate::config::directory_notes::DirectoryNotes;
 use crate::store::spare;
 use crate::types::blocking::may_block;
 use crate::types::path_ext::PathExt;
@@ -110,7 +110,7 @@ fn copy_of(file: &str) -> String {
 fn read_file_or_copy<T: DeserializeOwned>(path: &Path, copy: &Path) -> io::Result<Option<T>> {
     match read_file(path) {
         Ok(None) => Ok(read_file(copy).unwrap_or(None)),
-        Err(error) if !unfinished(copy).is_there() => {
+        Err(error) if !unfinished(copy).may_be_there() => {
             let note = read_file(copy).unwrap_or(None);
             if note.is_some() {
                 warn!(%error, file = %path.display(), "cannot read a note of the metadata, so its copy counts");
@@ -128,7 +128,7 @@ fn read_in<T: DeserializeOwned>(directory: &Path, file: &str) -> Vec<(io::Result
     let mut found = vec![(read_file_or_copy(&path, &path_in(directory, &copy_of(file))), path)];
 
     // People move a full directory to a larger disk, which counts as a restore.
-    if !last_run::is_copy(directory) {
+    if !DirectoryNotes::read(directory).is_ok_and(|notes| notes.is_copy()) {
         let explain = |error| io::Error::other(format!("the last run could not store its newest note: {error}"));
         found.push((read_file(&newer).map_err(explain), newer));
     }
@@ -232,7 +232,7 @@ async fn write<N: Note>(directory: PathBuf, image: Arc<MetadataImage>, is_retry:
         let note = N::of(&image);
         let files = [N::FILE.to_owned(), copy_of(N::FILE)];
         let mut paths = files.iter().map(|file| path_in(&directory, file));
-        if note.is_empty() && !paths.any(|path| path.is_there() || unfinished(&path).is_there()) {
+        if note.is_empty() && !paths.any(|path| path.may_be_there() || unfinished(&path).may_be_there()) {
             return Ok(());
         }
 

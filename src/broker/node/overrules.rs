@@ -10,6 +10,7 @@ use tracing::warn;
 
 use super::last_run;
 use crate::config::directory_history::Mark;
+use crate::config::directory_notes::DirectoryNotes;
 use crate::config::{BrokerConfig, Origin};
 
 #[derive(Clone, Copy)]
@@ -87,10 +88,10 @@ impl Overrule {
 
 /// 0.2.0 takes `ottla.restore.without.nodes` at the first start of a backup. That still works, unless an earlier start
 /// is known to have had the key.
-pub(super) fn are_nodes_named_for_backup(config: &BrokerConfig) -> bool {
+pub(super) fn are_nodes_named_for_backup(config: &BrokerConfig, notes: &DirectoryNotes) -> bool {
     let is_file_used =
         receipt(config).is_some_and(|(path, text)| fs::read_to_string(path).is_ok_and(|old| old == text));
-    let is_used = is_file_used || Mark::UsedWithoutNodes.is_in(&config.metadata_log_dir());
+    let is_used = is_file_used || notes.has_mark(Mark::UsedWithoutNodes);
     Overrule::WithoutNodes.is_set(config) && !is_used
 }
 

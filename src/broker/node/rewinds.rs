@@ -14,6 +14,7 @@ use crate::cluster::metadata::format::REWINDS_SINCE;
 use crate::cluster::{ClusterError, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::directory_history::{self, Mark};
+use crate::config::directory_notes::DirectoryNotes;
 use crate::config::meta_properties::LOST_END;
 use crate::replica::Partition;
 use crate::types::blocking::may_block;
@@ -23,17 +24,18 @@ const FENCES: [(Mark, Rewind); 2] =
     [(Mark::FencesAfterPowerFailure, Rewind::Unsynced), (Mark::FencesAfterRestore, Rewind::Whole)];
 
 /// The content of [`LOST_END`] if the only cause is a kill without proof. Then nobody is fenced.
-const UNPROVEN_KILL: &str = "unproven kill\n";
+const UNPROVEN_KILL: &str = "unproven kill";
 
-fn is_unused_backup(path: &Path) -> bool {
-    directory_history::is_backup(path) == Some(true) || last_run::is_copy_of_running(path)
+fn is_unused_backup(notes: &DirectoryNotes) -> bool {
+    notes.is_backup() || notes.is_copy_of_running()
 }
 
 /// Whether the directories are from a backup, and no start has got as far as to store the fences.
-pub(super) fn is_restore_unfinished(config: &BrokerConfig) -> bool {
-    let is_restored =
-        |path: &PathBuf| is_unused_backup(path) || Mark::Restored.is_in(path) || Mark::LostWrites.is_in(path);
-    config.log_dirs().iter().any(is_restored) || unfenced(config) == Some(Rewind::Whole)
+pub(super) fn is_restore_unfinished(config: &BrokerConfig, all: &[DirectoryNotes]) -> bool {
+    let is_restored = |notes: &DirectoryNotes| {
+        is_unused_backup(notes) || notes.has_mark(Mark::Restored) || notes.has_mark(Mark::LostWrites)
+    };
+    last_run::of_log_dirs(config, all).into_iter().any(is_restored) || unfenced(all) == Some(Rewind::Whole)
 }
 
 /// For a cluster whose upgrade is not finalised. The registration waits for this, so the mark is there before [`forget`].
@@ -44,46 +46,46 @@ pub(super) fn follow_restore(broker: &Broker, image: &MetadataImage) {
 }
 
 /// Call it before [`last_run::begin_all`], which removes the signs. With `needs_proof`, a kill counts as a power
-/// failure unless the disk proves that it has not gone back.
-pub(super) fn find(log_dirs: &[PathBuf], needs_proof: bool) -> Option<Rewind> {
-    let of_directory = |path: &PathBuf| {
-        if Mark::LostWrites.is_in(path) {
-            let is_partial = log_dirs.len() > 1 || Mark::KeptLaterWrites.is_in(path);
+/// failure unless the disk proves that it has not gone back. `configured_count` includes unreadable log directories.
+pub(super) fn find(log_dirs: &[&DirectoryNotes], configured_count: usize, needs_proof: bool) -> Option<Rewind> {
+    let of_directory = |notes: &&DirectoryNotes| {
+        if notes.has_mark(Mark::LostWrites) {
+            let is_partial = configured_count > 1 || notes.has_mark(Mark::KeptLaterWrites);
             return Some(if is_partial { Rewind::Partial } else { Rewind::Whole });
         }
 
-        let is_restored = is_unused_backup(path);
+        let is_restored = is_unused_backup(notes);
         if is_restored {
-            overrules::put(Mark::Restored, path, true);
+            overrules::put(Mark::Restored, notes.path(), true);
         }
-        if is_restored || Mark::Restored.is_in(path) {
+        if is_restored || notes.has_mark(Mark::Restored) {
             return Some(Rewind::Whole);
         }
 
-        may_have_lost_end(path, needs_proof).then_some(Rewind::Unsynced)
+        may_have_lost_end(notes, needs_proof).then_some(Rewind::Unsynced)
     };
     log_dirs.iter().filter_map(of_directory).max()
 }
 
 /// Leaves [`LOST_END`] for the next start, in case that this one ends early.
-fn may_have_lost_end(path: &Path, needs_proof: bool) -> bool {
-    let file = path.join(LOST_END);
+fn may_have_lost_end(notes: &DirectoryNotes, needs_proof: bool) -> bool {
+    let path = notes.path();
     let note = |cause: &str| {
-        if let Err(error) = fs::write(&file, cause) {
+        if let Err(error) = fs::write(path.join(LOST_END), cause) {
             warn!(path = %path.display(), %error, "cannot note the power failure; only this start knows of it");
         }
     };
 
-    if directory_history::has_lost_power(path) {
+    if notes.has_lost_power() {
         note("");
         return true;
     }
-    if file.is_there() {
-        return needs_proof || !fs::read_to_string(&file).is_ok_and(|cause| cause == UNPROVEN_KILL);
+    if let Some(cause) = notes.lost_end() {
+        return needs_proof || cause != UNPROVEN_KILL;
     }
 
     // A snapshot lacks the newest writes as a power failure does.
-    let is_unproven = needs_proof && last_run::is_kill_unproven(path);
+    let is_unproven = needs_proof && last_run::is_kill_unproven(notes);
     if is_unproven {
         note(UNPROVEN_KILL);
     }
@@ -153,9 +155,8 @@ pub(super) async fn mark_finalised_upgrade(broker: Arc<Broker>) {
 }
 
 /// The rewind after which an earlier start could not store its fences.
-fn unfenced(config: &BrokerConfig) -> Option<Rewind> {
-    let directories = last_run::directories(config);
-    let is_marked = |mark: &Mark| directories.iter().any(|path| mark.is_in(path));
+pub(super) fn unfenced(all: &[DirectoryNotes]) -> Option<Rewind> {
+    let is_marked = |mark: &Mark| all.iter().any(|notes| notes.has_mark(*mark));
     FENCES.into_iter().filter(|(mark, _)| is_marked(mark)).map(|(_, rewind)| rewind).max()
 }
 
@@ -171,7 +172,7 @@ pub(super) fn begin_fences(broker: &Broker, rewind: Option<Rewind>, found: &[Fou
     }
 
     // A full disk may not take that mark.
-    let rewind = rewind.max(by_metadata).max(unfenced(&config))?;
+    let rewind = rewind.max(by_metadata)?;
     broker.groups.fence_at_load(&image, rewind);
 
     // A needless abort loses records too: Flink counts on a later commit of what it has written.

@@ -146,7 +146,7 @@ async fn write_tail(
     let name = format!("{TRUNCATED}/{topic}-{index}/{:020}.{epoch}", offsets.start);
     let may_be_needed = !is_copied_anew && !partition.config().unclean_leader_election_enable;
     // An earlier attempt may have found the tail too long.
-    let was_committed = was_committed || may_block(|| log_dir.join(format!("{name}{KEPT}")).is_there());
+    let was_committed = was_committed || may_block(|| log_dir.join(format!("{name}{KEPT}")).may_be_there());
     let must_stay = was_committed && may_be_needed;
     let ending = if must_stay { KEPT } else { ".log" };
 

@@ -169,7 +169,7 @@ fn open(directory: &Path) -> io::Result<(File, u64)> {
 fn free_unwritten(directory: &Path) -> io::Result<()> {
     let records = directory.join("records");
     // The start writes a spool's records into that space, and then removes the spool.
-    if !directory.join(PROPERTIES).is_there() || records.join(SPOOL).is_there() {
+    if !directory.join(PROPERTIES).is_there() || records.join(SPOOL).may_be_there() {
         return Ok(());
     }
     let _locked = lock(directory).map_err(io::Error::other)?;

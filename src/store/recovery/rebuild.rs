@@ -34,7 +34,9 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
     let mut may_be_current = false;
     let why = match damaged_index(&options.path) {
         Some(why) => why,
-        None if !path.join("CURRENT").is_there() => "it is missing".to_owned(),
+        None if !path.join("CURRENT").try_is_there().map_err(|error| failed(&path, &error))? => {
+            "it is missing".to_owned()
+        }
         None => match open_checked(options, store_id) {
             Ok(index) if index.is_past_checkpoint()? => "RocksDB has flushed it by itself".to_owned(),
             Ok(index) if fits(&index, disk)? => {

@@ -60,9 +60,11 @@ impl EndMark {
         };
         let history = log_dir.join(directory_history::FOLDER);
         let copy_path = history.join(COPY);
-        let copy = fs::read(&copy_path).ok().and_then(|bytes| decode(&bytes));
-        let was_put_back = copy.is_some_and(|(sequence, _)| sequence > end.sequence)
-            || (options.has_kept_writes && has_restored_mtime(&path));
+        let is_copy_ahead = match fs::read(&copy_path) {
+            Ok(bytes) => decode(&bytes).is_some_and(|(sequence, _)| sequence > end.sequence),
+            Err(error) => error.kind() != io::ErrorKind::NotFound && !has_stopped,
+        };
+        let was_put_back = is_copy_ahead || (options.has_kept_writes && has_restored_mtime(&path));
         if is_lost || was_put_back {
             Self::note_loss(log_dir)?;
         }

@@ -275,7 +275,7 @@ impl DiskQuorumStore {
         };
         let found = match sync_mark::recoverable(path) {
             // The next step could succeed, and would remove the signs of a gap.
-            Err(error) if error.kind() == ErrorKind::IOError && path.join("CURRENT").is_there() => {
+            Err(error) if error.kind() == ErrorKind::IOError && path.join("CURRENT").may_be_there() => {
                 return Err(failed(error.into_string()));
             }
             found => found.ok(),

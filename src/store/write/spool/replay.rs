@@ -116,7 +116,7 @@ pub(crate) fn is_lost(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
 
 /// Whether this folder of record files has a spool.
 pub(crate) fn is_in(records: &Path) -> bool {
-    records.join(SPOOL).is_there()
+    records.join(SPOOL).may_be_there()
 }
 
 /// The spool in this folder of record files, if there is one.
