@@ -93,6 +93,7 @@ use crate::types::limits::LOAD_MEMORY_BYTES;
 use crate::types::log_levels::Loggers;
 use crate::types::time::SharedClock;
 use crate::types::topic_name::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
+use crate::types::vital::{ExitOnPanic, start_runtime, vital};
 use crate::web;
 use channel_security::{ChannelSecurity, ChannelSecurityError};
 use follow::Follower;
@@ -177,17 +178,13 @@ pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
     let began = Instant::now();
     let loggers = logging::install(config.log_format)?;
     crate::types::open_files::raise_limit();
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_WORKER_THREADS);
     // Before the runtime, so that it is dropped after it.
     let mut exit_deadline = None;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads)
-        .thread_name("ottla")
-        .enable_all()
-        .build()
-        .map_err(|source| NodeError::Io { what: "starting threads", source })?;
+    let runtime = start_threads().map_err(|source| NodeError::Io { what: "starting threads", source })?;
+    // After the runtime, whose tasks may panic when it shuts down.
+    let _exit_on_panic = ExitOnPanic::with(signals::leave_after_panic);
     let mut meeting = adoption::Meeting::default();
-    let ended = runtime.block_on(async {
+    let ended = runtime.block_on(vital(async {
         let mut signals =
             Signals::listen().map_err(|source| NodeError::Io { what: "listening for signals", source })?;
         let node = tokio::select! {
@@ -233,9 +230,15 @@ pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
         }
         exit_deadline = Some(ExitDeadline::start());
         Ok(())
-    });
+    }));
     logging::flush();
     ended
+}
+
+fn start_threads() -> io::Result<tokio::runtime::Runtime> {
+    let _exit_on_panic = ExitOnPanic::with(signals::leave_after_panic);
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_WORKER_THREADS);
+    start_runtime(tokio::runtime::Builder::new_multi_thread().worker_threads(threads).thread_name("ottla").enable_all())
 }
 
 /// A running node. [`Node::stop`] stops it in order. Dropping it has the same effect on its data as a kill.
@@ -545,7 +548,8 @@ impl Node {
         let server = server.with_http(http).start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
         status.serves(LocalClients::new(Arc::clone(&broker), dispatcher));
         let (losses, lags) = (Arc::clone(&status.losses), Arc::clone(&status.lags));
-        upkeep::tasks(&broker, workers, losses, lags).into_iter().for_each(|task| tasks.spawn(task));
+        upkeep::tasks(&broker, losses).into_iter().for_each(|task| tasks.spawn(task));
+        upkeep::reports(&broker, workers, lags).into_iter().for_each(|task| tasks.spawn_report(task));
         if let Some(witness) = witness.clone() {
             tasks.spawn(adoption::keep_way_back(adopted.folders.clone(), Arc::clone(&broker), witness));
         }

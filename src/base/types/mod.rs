@@ -21,6 +21,7 @@ pub mod share_partition;
 pub mod task;
 pub mod time;
 pub mod topic_name;
+pub mod vital;
 
 pub use id::{BrokerId, LeaderEpoch, TopicIdPartition};
 pub use time::{Clock, SystemClock};

@@ -26,6 +26,7 @@ use crate::net::limits::ConnectionLimits;
 use crate::net::settings::{AddressRates, ConnectionQuotas};
 use crate::replica::manager::ResolveConfig;
 use crate::types::topic_name::SCHEMAS_TOPIC;
+use crate::types::vital::vital;
 
 /// The longest time that an image waits for a log directory. Creating a partition takes milliseconds.
 const EFFECTS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -123,13 +124,13 @@ impl Follower {
         let broker = &self.broker;
         let limits = changes_brokers(&delta).then(|| {
             follow_configuration(broker, &image, &self.inherited);
-            tokio::spawn(limit_connections(Arc::clone(broker), self.limits.clone()))
+            tokio::spawn(vital(limit_connections(Arc::clone(broker), self.limits.clone())))
         });
         let key_stores = changes_brokers(&delta)
-            .then(|| tokio::spawn(channel_security::follow(Arc::clone(&self.channels), Arc::clone(broker))));
+            .then(|| tokio::spawn(vital(channel_security::follow(Arc::clone(&self.channels), Arc::clone(broker)))));
         let address_rates = delta.quotas_changed.then(|| {
             broker.quotas.follow(&image);
-            tokio::spawn(limit_addresses(Arc::clone(broker), self.limits.clone()))
+            tokio::spawn(vital(limit_addresses(Arc::clone(broker), self.limits.clone())))
         });
         let partitions = broker.replicas.apply(&image, &delta);
         broker.groups.environment().follow(Arc::clone(&image), &delta);

@@ -51,7 +51,7 @@ pub(super) async fn for_clients(
     }
     let console = Console::new(status, broker);
     if let Some(console) = &console {
-        tasks.spawn(Arc::clone(console).record_history());
+        tasks.spawn_report(Arc::clone(console).record_history());
     }
     let ports = ClientPorts::new(Arc::clone(status), console);
     if let Some(address) = config.registry_address() {

@@ -43,6 +43,15 @@ impl Came {
     }
 }
 
+/// Exits as [`Came::leave`] does, with the code of a failure. It leaves no mark of a clean stop.
+pub(super) fn leave_after_panic() -> ! {
+    tracing::error!(
+        "the node cannot go on after this panic: exiting at once; the next start recovers. If it could not create a thread, raise the limit of processes (ulimit -u, or the container's pids limit)"
+    );
+    super::logging::flush();
+    signal_hook::low_level::exit(1)
+}
+
 /// Ends the process unless it is dropped soon. It is for the time after a clean stop, when only threads are left to end.
 pub(super) struct ExitDeadline {
     _cancel: Sender<()>,

@@ -55,10 +55,9 @@ type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The tasks, which run until they are dropped. They are separate, so that one that waits for a disk does not delay the
 /// others.
-pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, lags: Arc<Lags>) -> Vec<Task> {
+pub fn tasks(broker: &Arc<Broker>, losses: Arc<Losses>) -> Vec<Task> {
     let drop_check = crate::archive::drop_check(Arc::clone(&broker.replicas), Arc::clone(&broker.cluster));
     vec![
-        Box::pin(samples(Arc::clone(broker), workers)),
         Box::pin(producers(Arc::clone(broker))),
         Box::pin(Arc::clone(&broker.transactions).end_hanging()),
         Box::pin(Arc::clone(&broker.transactions).keep_noting_settled()),
@@ -82,6 +81,13 @@ pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, l
         Box::pin(usage::report(Arc::clone(&broker.replicas), Arc::clone(&broker.cluster), broker.shared_config())),
         Box::pin(Arc::clone(&broker.cluster).keep_balanced(broker.shared_config(), drop_check)),
         Box::pin(Arc::clone(&broker.schemas).follow()),
+    ]
+}
+
+/// Those that only measure and warn.
+pub fn reports(broker: &Arc<Broker>, workers: Arc<Workers>, lags: Arc<Lags>) -> Vec<Task> {
+    vec![
+        Box::pin(samples(Arc::clone(broker), workers)),
         Box::pin(few_replicas::watch(Arc::clone(broker))),
         Box::pin(lag::watch(Arc::clone(broker), lags)),
     ]

@@ -42,6 +42,7 @@ use crate::metrics::sampled::Sampled;
 use crate::metrics::{Registry, table};
 use crate::protocol::compression::Compression;
 use crate::types::time::SharedClock;
+use crate::types::vital::vital;
 use crate::types::{LeaderEpoch, task};
 
 /// The feature with the version of the transaction protocol that clients may use.
@@ -141,13 +142,13 @@ impl TransactionCoordinator {
                 share_fate: Box::new(share_fate),
                 write_markers: Box::new(move |ending| {
                     if let Some(coordinator) = coordinator.upgrade() {
-                        task::spawn(async move { coordinator.write_markers(ending).await });
+                        task::spawn(vital(async move { coordinator.write_markers(ending).await }));
                     }
                 }),
                 can_logs_diverge: Box::new(move || asked.upgrade().is_some_and(|one| one.markers.can_logs_diverge())),
                 survey: Box::new(move |survey| {
                     if let Some(coordinator) = surveyor.upgrade() {
-                        task::spawn(async move { coordinator.survey(survey).await });
+                        task::spawn(vital(async move { coordinator.survey(survey).await }));
                     }
                 }),
                 sweep_interval: millis(config.transaction_abort_timed_out_transaction_cleanup_interval_ms),

@@ -36,6 +36,7 @@ use crate::replica::handover::verify_objects;
 use crate::replica::truncated::save_unarchived;
 use crate::types::LeaderEpoch;
 use crate::types::task::JoinSet;
+use crate::types::vital::vital;
 
 const PARTITIONS_AT_ONCE: usize = 32;
 /// For more segments than this, a list is cheaper than a request for each.
@@ -291,7 +292,8 @@ async fn prepare_leader(
         _ => {}
     }
     end_decided(archiver, partition, leader_epoch, &archive).await?;
-    partition.begin_to_lead(leader_epoch);
+    // Nothing would finish this step after a panic.
+    vital(async { partition.begin_to_lead(leader_epoch) }).await;
     Ok(())
 }
 

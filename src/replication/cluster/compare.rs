@@ -23,6 +23,7 @@ use super::voter::{Start, Voter};
 use super::{ClusterError, Part};
 use crate::types::BrokerId;
 use crate::types::task::JoinSet;
+use crate::types::vital::VitalTasks;
 
 /// Answers count only after this time. Until then a leader may count on an answer of this node's last process. And nodes that joined after the backup
 /// need a moment to reach this one.
@@ -133,7 +134,7 @@ impl Comparison {
 
     /// Compares, and then puts the voter into `place`. Runs for ever, because the voter's tasks end with it.
     pub(crate) async fn start_voter(self: Arc<Self>, start: Start, place: Arc<OnceLock<Part>>) {
-        let (outcome, mut tasks) = (self.run().await, JoinSet::new());
+        let (outcome, mut tasks) = (self.run().await, VitalTasks::default());
         // It blocks, once in the life of such a node.
         let voter = match restored::conclude(&*start.store, self.network.member, &self.backup, outcome) {
             Ok(()) => Voter::open(start, &mut tasks).await,

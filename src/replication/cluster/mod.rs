@@ -68,8 +68,8 @@ use crate::security::sasl::{ScramCredential, ScramHash};
 use crate::store::stall::StallTimer;
 use crate::types::BrokerId;
 use crate::types::lease::Lease;
-use crate::types::task::JoinSet;
 use crate::types::time::SharedClock;
+use crate::types::vital::VitalTasks;
 use compare::Comparison;
 use metadata::publish::Publisher;
 use quorum::clocks::Clocks;
@@ -246,7 +246,7 @@ pub struct Cluster {
     /// Changes of in-sync replicas that this broker asked for in vain.
     failed_isr_changes: AtomicU64,
     /// What runs beside this, and ends with it.
-    tasks: Mutex<JoinSet<()>>,
+    tasks: Mutex<VitalTasks>,
 }
 
 enum Part {
@@ -281,7 +281,7 @@ impl Cluster {
             addresses: Arc::default(),
         };
         let log_writes = store.as_ref().map(|store| store.stall_timer()).unwrap_or_default();
-        let mut tasks = JoinSet::new();
+        let mut tasks = VitalTasks::default();
         let (late_voter, early_users, mut comparison) = (Arc::new(OnceLock::new()), Arc::<EarlyUsers>::default(), None);
         let (first_part, voters): (_, Voters) = match store {
             None => {

@@ -55,8 +55,9 @@ use crate::cluster::quorum::storage::{LentStore, QuorumStorage};
 use crate::metrics::sampled::Sampled;
 use crate::security::sasl::first_users::FirstUser;
 use crate::types::BrokerId;
-use crate::types::task::{self, JoinSet};
+use crate::types::task;
 use crate::types::time::SharedClock;
+use crate::types::vital::{VitalTasks, vital};
 
 /// How long a quorum of one may take to lead itself.
 const SINGLE_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -148,7 +149,7 @@ pub struct Voter {
 
 impl Voter {
     /// Starts Raft on what the store holds. A voter that can only be alone makes a new quorum where there is none; others set out to find each other.
-    pub async fn open(start: Start, tasks: &mut JoinSet<()>) -> Result<Self, ClusterError> {
+    pub async fn open(start: Start, tasks: &mut VitalTasks) -> Result<Self, ClusterError> {
         let failed = |error: &dyn std::fmt::Display| ClusterError::Start(error.to_string());
         let (is_alone, told) = (start.is_alone(), start.told());
         let Start { network, features, users, voters, address, founding, store, .. } = start;
@@ -196,7 +197,7 @@ impl Voter {
             overdue_write: None,
         };
         // Not among the tasks: it ends when the last proposal is answered.
-        task::spawn(proposer.run(queue));
+        task::spawn(vital(proposer.run(queue)));
         let watch = LeaderWatch::new(member, raft.clone(), network.contacts.clone(), timing.elections(), floor);
         tasks.spawn(Elector { watch: watch.clone(), network: network.clone() }.run());
         let members = Arc::new(Members::new(

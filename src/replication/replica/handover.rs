@@ -27,6 +27,7 @@ use crate::log::patch::{PATCH_BYTES, PATCH_RUNS};
 use crate::protocol::record_batch::BatchView;
 use crate::types::BrokerId;
 use crate::types::task::JoinSet;
+use crate::types::vital::vital;
 
 const PARTITIONS_AT_ONCE: usize = 32;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -78,10 +79,10 @@ pub(super) async fn keep(replicator: &Arc<Replicator>) {
             let Some(partition) = replicator.replicas.partition(id.topic_id, id.partition) else { continue };
             if verifier.is_needed(&partition) && running.insert(id) {
                 let verifier = Arc::clone(&verifier);
-                tasks.spawn(async move {
+                tasks.spawn(vital(async move {
                     verifier.run(&partition).await;
                     id
-                });
+                }));
             }
         }
     }

@@ -18,7 +18,7 @@ use super::orphans;
 use super::partition::Partition;
 use super::scrub;
 use crate::cluster::{Cluster, NO_LEADER};
-use crate::types::task::JoinSet;
+use crate::types::vital::VitalTasks;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 /// The keys `replica.*` of the configuration.
@@ -66,7 +66,7 @@ impl Replicator {
     async fn follow_leaders(self: &Arc<Self>) {
         let mut leaders: HashMap<TopicIdPartition, (Arc<Partition>, BrokerId, LeaderEpoch)> = HashMap::new();
         let mut fetchers: BTreeMap<BrokerId, Arc<Following>> = BTreeMap::new();
-        let mut tasks = JoinSet::new();
+        let mut tasks = VitalTasks::default();
         loop {
             self.replicas.led_anew.some().await;
             for id in self.replicas.led_anew.take() {

@@ -33,6 +33,7 @@ use crate::metrics::{Registry, table};
 use crate::security::tls::{RevocationWatch, ServerTls};
 use crate::types::log_limit::LogLimit;
 use crate::types::open_files::OpenTo;
+use crate::types::vital::vital;
 
 /// The first and the longest pause after a failed accept, for example because no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
@@ -188,7 +189,7 @@ impl Server {
                 }),
                 send_buffer_bytes: self.settings.socket_send_buffer_bytes,
             };
-            tasks.push(tokio::spawn(acceptor.run()));
+            tasks.push(tokio::spawn(vital(acceptor.run())));
         }
         Ok(RunningServer { phase: phase_sender, tasks })
     }

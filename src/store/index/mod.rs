@@ -463,11 +463,18 @@ impl Batch {
     }
 }
 
-/// Whether an error of RocksDB says that space, descriptors or memory are short. It has only the system's words for that.
+/// Whether an error of RocksDB says that space, descriptors, memory or threads are short. It has only the system's words
+/// for that.
 pub fn tells_of_shortage(error: &str) -> bool {
-    ["No space left on device", "Disk quota exceeded", "Too many open files", "Cannot allocate memory"]
-        .iter()
-        .any(|words| error.contains(words))
+    [
+        "No space left on device",
+        "Disk quota exceeded",
+        "Too many open files",
+        "Cannot allocate memory",
+        "Resource temporarily unavailable",
+    ]
+    .iter()
+    .any(|words| error.contains(words))
 }
 
 /// With `paranoid_checks`, RocksDB takes no writes after a flush that has met a full disk. So they are off, and [`flush`]

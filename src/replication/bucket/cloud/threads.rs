@@ -6,6 +6,8 @@ use std::sync::Arc;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 
+use crate::types::vital::start_runtime;
+
 /// Such a thread gets a quarter of a busy core. With less, uploads would fall behind the producers.
 const NICENESS: i32 = 5;
 /// With one thread, readers would wait while it hashes a segment.
@@ -21,13 +23,14 @@ impl Threads {
     pub fn start() -> io::Result<Arc<Self>> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let priority = getpriority_process(None).unwrap_or(0) + NICENESS;
-        let runtime = Builder::new_multi_thread()
+        let mut builder = Builder::new_multi_thread();
+        builder
             .worker_threads((cores / 4).clamp(MIN_THREADS, MAX_THREADS))
             .thread_name("ottla-bucket")
             // On Linux, each thread has its own priority. Where a sandbox refuses, the usual one will do.
             .on_thread_start(move || setpriority_process(None, priority).unwrap_or_default())
-            .enable_all()
-            .build()?;
+            .enable_all();
+        let runtime = start_runtime(&mut builder)?;
         Ok(Arc::new(Self { handle: runtime.handle().clone(), runtime: Some(runtime) }))
     }
 

@@ -13,6 +13,7 @@ use crate::cluster::metadata::publish::Publisher;
 use crate::types::BrokerId;
 use crate::types::lease::Lease;
 use crate::types::task::JoinSet;
+use crate::types::vital::vital;
 
 /// How often this node checks whether the voters have changed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -58,7 +59,7 @@ impl Pulser {
                 stays
             });
             for (voter, address) in voters {
-                let begin = || (address.clone(), tasks.spawn(self.clone().beat(voter, address.clone())));
+                let begin = || (address.clone(), tasks.spawn(vital(self.clone().beat(voter, address.clone()))));
                 held.entry(voter).or_insert_with(begin);
             }
             while tasks.try_join_next().is_some() {}

@@ -11,7 +11,9 @@ use tracing::{debug, info, warn};
 
 use super::newest_copies::Version;
 use super::{ReplicaManager, Wanted, strays, submit_and_wait};
+use crate::replica::rows::StoredOffsets;
 use crate::store::{Health, PartitionRow, RecordStore, StoreError, Write};
+use crate::types::vital::vital;
 use crate::types::{TopicIdPartition, task};
 
 /// Pause before the first retry. It doubles with each retry, up to [`LONGEST_PAUSE`].
@@ -99,15 +101,15 @@ impl ReplicaManager {
         }
         let create_all = |(directory, ids): (usize, Vec<TopicIdPartition>)| {
             let manager = Arc::clone(self);
-            task::spawn(async move {
+            task::spawn(vital(async move {
                 let Err(error) = manager.try_create(directory, &ids, metadata_offset).await else { return };
                 manager.failures.increment(1.0);
                 let (partitions, first) = (ids.len(), ids.first().map(ToString::to_string));
                 warn!(partitions, first, %error, "cannot create partitions; retrying each until it is created or deleted");
                 for id in ids {
-                    task::spawn(keep_trying(Arc::downgrade(&manager), id, metadata_offset));
+                    task::spawn(vital(keep_trying(Arc::downgrade(&manager), id, metadata_offset)));
                 }
-            })
+            }))
         };
         by_directory.into_iter().map(create_all).collect()
     }

@@ -24,6 +24,7 @@ use crate::types::budget::Budget;
 use crate::types::limits::MOVE_MEMORY_BYTES;
 use crate::types::pace::Pace;
 use crate::types::task::JoinSet;
+use crate::types::vital::vital;
 
 type ById<T> = HashMap<TopicIdPartition, T, ahash::RandomState>;
 
@@ -135,7 +136,7 @@ impl Moves {
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut tasks = self.tasks.lock();
         while tasks.try_join_next().is_some() {}
-        tasks.spawn(task);
+        tasks.spawn(vital(task));
     }
 }
 

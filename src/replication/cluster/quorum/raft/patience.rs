@@ -8,6 +8,7 @@ use openraft::{AsyncRuntime, TokioRuntime};
 use std::time::Duration;
 
 use crate::types::task;
+use crate::types::vital::vital;
 
 /// The shortest time-out: [`super::network`] gives up sooner.
 const SHORTEST: Duration = Duration::from_secs(5);
@@ -34,7 +35,7 @@ impl AsyncRuntime for PatientRuntime {
         T: Future + Send + 'static,
         T::Output: Send + 'static,
     {
-        task::spawn(future)
+        task::spawn(vital(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
