@@ -215,6 +215,8 @@ struct Driver<S> {
     outbox: Outbox,
     /// The latest request must not overlap and is still running.
     blocked: bool,
+    /// The connection closes at this request's turn. Until then, no later batch of a producer may overtake it.
+    has_failed_request: bool,
     unsent: Option<Unsent>,
     /// When to copy the replies that are still unsent.
     unpin_at: Option<Instant>,
@@ -247,6 +249,7 @@ impl<S: AsyncRead + Socket> Driver<S> {
             slots: VecDeque::new(),
             outbox: Outbox::default(),
             blocked: false,
+            has_failed_request: false,
             unsent: None,
             unpin_at: None,
             draining: false,
@@ -335,6 +338,7 @@ impl<S: AsyncRead + Socket> Driver<S> {
 
     fn may_begin(&self) -> bool {
         !self.blocked
+            && !self.has_failed_request
             && self.muted_until.is_none()
             && !self.draining
             && !self.end_of_input
@@ -360,6 +364,7 @@ impl<S: AsyncRead + Socket> Driver<S> {
             }
             Err(panic) => SlotState::Done(Err(panicked(&*panic))),
         };
+        self.has_failed_request |= matches!(state, SlotState::Done(Err(_)));
         self.slots.push_back(Slot { state, memory: Some(memory) });
         self.poll_slot(self.slots.len() - 1, cx);
     }
@@ -386,6 +391,7 @@ impl<S: AsyncRead + Socket> Driver<S> {
             }
             Err(panic) => slot.state = SlotState::Done(Err(panicked(&*panic))),
         }
+        self.has_failed_request |= matches!(slot.state, SlotState::Done(Err(_)));
         if let Some(time) = self.connection.take_mute() {
             let until = Instant::now() + time;
             self.muted_until = Some(self.muted_until.map_or(until, |known| known.max(until)));

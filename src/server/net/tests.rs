@@ -347,6 +347,20 @@ async fn a_panic_ends_its_connection_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_request_begins_behind_one_that_has_failed() {
+    for what in [PANIC_AT_BEGIN, CLOSE] {
+        let bench = bench();
+        let mut stream = TcpStream::connect(bench.address).await.unwrap();
+        let requests = [frame(SLEEP_OVERLAPPING, 100, b""), frame(what, 0, b""), frame(ECHO, 0, b"")];
+        stream.write_all(&requests.concat()).await.unwrap();
+
+        assert_eq!(read_reply(&mut stream).await.unwrap()[0], SLEEP_OVERLAPPING);
+        assert!(is_closed(&mut stream).await);
+        assert_eq!(bench.script.begun.lock().len(), 2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_never_reads_stalls_only_itself() {
     let bench = bench_with(NetSettings { socket_send_buffer_bytes: Some(100 * 1024), ..settings() }, 64 << 20);
     let mut stream = TcpStream::connect(bench.address).await.unwrap();
