@@ -336,7 +336,7 @@ impl<'a> Recovery<'a> {
         Ok(None)
     }
 
-    /// Saves the intact runs after the end of the log. If that fails, the only copy of acknowledged ones stays.
+    /// Saves the intact runs after the end of the log. If that fails, acknowledged ones stay.
     fn salvage(&self, file_ids: &BTreeSet<u64>, end: &Cursor) -> Result<Vec<SavedRuns>, StoreError> {
         if !self.has_groups_after_end && !self.options.cut_damage {
             return Ok(Vec::new());
@@ -344,7 +344,8 @@ impl<'a> Recovery<'a> {
 
         let must_save = match self.options.cut_damage {
             true => !self.options.cut_unsaved,
-            false => end.sequence < self.acknowledged_below && !self.options.has_other_replicas,
+            // Also with other replicas: the same power failure may have hit them.
+            false => end.sequence < self.acknowledged_below,
         };
         let mut salvage = Salvage::new(&self.options.path, &self.applier.table, end.sequence);
         for file_id in file_ids.range(end.file_id..) {
@@ -355,7 +356,7 @@ impl<'a> Recovery<'a> {
                 Ok(()) | Err(StoreError::Damaged { .. }) => {}
                 Err(error) if must_save => {
                     let what = format!(
-                        "it has intact records behind a lost write, and they cannot be saved ({error}). Free some space, or give them up with `ottla store repair --lose-records`"
+                        "it has intact records behind a lost write, and they cannot be saved ({error}). Free some space, enlarge the disk, or give them up with `ottla store repair --lose-records`"
                     );
                     return Err(StoreError::Io { file, what });
                 }

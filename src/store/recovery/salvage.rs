@@ -56,6 +56,10 @@ impl<'a> Salvage<'a> {
 
         let failed = |what| StoreError::Io { file: TRUNCATED.to_owned(), what };
         let bytes: u64 = runs.values().flatten().map(|run| run.length_bytes as u64).sum();
+        // Nobody can delete topics before the store has opened.
+        if spare::can_lend(self.log_dir, 2 * bytes) {
+            spare::release(self.log_dir, 2 * bytes);
+        }
         if !spare::has_free(self.log_dir, 2 * bytes) {
             return Err(failed(format!(
                 "this file needs {} bytes of free space, and later ones may need more",
@@ -220,6 +224,21 @@ mod tests {
             assert_eq!(read(&killed.open(false), killed.local_id, 0).len(), 1);
             assert_eq!(killed.saved(), killed.runs(&[2, 4]));
         }
+    }
+
+    #[test]
+    fn runs_that_cannot_be_saved_stay_although_there_are_other_replicas() {
+        let killed = Killed::new();
+        killed.damage(1, header);
+        let in_the_way = killed.folder.path().join(TRUNCATED);
+        fs::write(&in_the_way, "").unwrap();
+
+        let refused = DiskStore::open(StoreOptions { has_other_replicas: true, ..options(killed.folder.path()) });
+        assert!(refused.err().unwrap().to_string().contains("--lose-records"));
+
+        fs::remove_file(in_the_way).unwrap();
+        killed.open(false);
+        assert_eq!(killed.saved(), killed.runs(&[2, 3, 4]));
     }
 
     #[test]
