@@ -109,12 +109,27 @@ pub(super) fn note_restored_metadata(directories: &[PathBuf]) {
 
 /// A restore raises all leader epochs by the clock, which may be wrong. Call it before clients are served.
 pub(super) async fn report_forgotten_epochs(broker: &Broker) -> Result<(), ClusterError> {
-    let forgotten = |partition: Arc<Partition>| {
-        // A log that cannot read its epochs takes no records either.
-        let epoch = partition.log().latest_epoch().ok()??.epoch;
-        (epoch > partition.leadership().leader_epoch).then_some((partition.id(), epoch))
-    };
-    let epochs: Vec<_> = may_block(|| broker.replicas.partitions().into_iter().filter_map(forgotten).collect());
+    let read = |partition: Arc<Partition>| (partition.log().latest_epoch(), partition);
+    let all: Vec<_> = may_block(|| broker.replicas.partitions().into_iter().map(read).collect());
+
+    let mut epochs = Vec::new();
+    for (latest, partition) in all {
+        match latest {
+            Ok(latest) => {
+                let forgotten = latest.filter(|latest| latest.epoch > partition.leadership().leader_epoch);
+                epochs.extend(forgotten.map(|latest| (partition.id(), latest.epoch)));
+            }
+            // Such a log takes no records either.
+            Err(error) if error.is_damage() => {}
+            Err(error) => {
+                let (id, place) = (partition.id(), partition.log().place());
+                return Err(ClusterError::Start(format!(
+                    "cannot read the leader epochs of partition {id} after a restore: {error}. If that error stays, move index/ out of {}, and start again",
+                    place.store.path().display()
+                )));
+            }
+        }
+    }
     match broker.cluster.report_forgotten_epochs(&epochs).await {
         Err(ClusterError::OldLeader { .. }) => Ok(()),
         reported => reported,

@@ -19,7 +19,7 @@ mod replicated;
 mod start;
 mod truncated_runs;
 
-pub use evicted::{EvictedTo, History};
+pub use evicted::{EvictedTo, History, evicted_in};
 pub(super) use future::Unheard;
 pub use future::backfill::{Backfill, abort_markers};
 pub use future::{Content, FutureLog};

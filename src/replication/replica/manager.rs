@@ -122,6 +122,7 @@ struct Found {
     store: usize,
     row: PartitionRow,
     standing: Standing,
+    offsets: rows::StoredOffsets,
     /// Set if the metadata does not contain the partition.
     stray: Option<Stray>,
     /// Set if this process has served it. Writes may still be queued, so it must not be opened a second time.
@@ -134,8 +135,9 @@ impl ReplicaManager {
         let (mut found, mut futures): (HashMap<_, Found, _>, HashMap<_, Vec<Found>, _>) = Default::default();
         for (index, store) in options.stores.iter().enumerate() {
             for row in store.partitions()? {
-                let standing = Standing::read(&**store, row.local_id)?;
-                let mut held = Found { store: index, row, standing, stray: None, suspended: None };
+                let rows = rows::read(&**store, row.local_id)?;
+                let (standing, offsets) = (rows.standing(), rows.offsets());
+                let mut held = Found { store: index, row, standing, offsets, stray: None, suspended: None };
                 if standing == Standing::Future {
                     futures.entry(held.row.id).or_default().push(held);
                     continue;
@@ -450,7 +452,7 @@ impl ReplicaManager {
                     partition.resume();
                     Some(partition)
                 }
-                None => self.serve(found.store, &found.row, wanted),
+                None => self.serve(found.store, &found.row, found.offsets, wanted),
             };
             if let Some(offset) = found.stray.and_then(Stray::lost_offset) {
                 partition.iter().for_each(|partition| partition.suspect(offset));
@@ -468,7 +470,13 @@ impl ReplicaManager {
         self.partitions.read().contains_key(id) || self.found.read().contains_key(id)
     }
 
-    fn serve(&self, store: usize, row: &PartitionRow, wanted: Wanted) -> Option<Arc<Partition>> {
+    fn serve(
+        &self,
+        store: usize,
+        row: &PartitionRow,
+        offsets: rows::StoredOffsets,
+        wanted: Wanted,
+    ) -> Option<Arc<Partition>> {
         let store = self.options.stores.get(store)?;
         let parts = PartitionParts {
             topic: Arc::clone(&wanted.topic),
@@ -485,10 +493,7 @@ impl ReplicaManager {
             lease: Arc::clone(&self.options.lease),
         };
         let partition = Arc::new(Partition::open(store.clone(), row, parts));
-        // Nothing reads this later, and metadata from a backup cannot make up for it. So it gets a second try.
-        if let Err(error) = partition.log().load_evicted().or_else(|_| partition.log().load_evicted()) {
-            warn!(partition = %row.id, %error, "cannot read which records have left the disk");
-        }
+        partition.resume_offsets(offsets);
         Some(self.begin_to_serve(partition, row, wanted))
     }
 
@@ -512,9 +517,8 @@ impl ReplicaManager {
         let config = partition.config();
         if (config.cleanup_compact || config.was_compacted || partition.stays_whole() || wanted.rewound_in.is_some())
             && row.log_end_offset > 0
-            && let Err(error) = partition.resume_following()
         {
-            partition.note_unread_rows(&error);
+            partition.resume_following_or_mend();
         }
         wanted.apply_state(&partition);
         self.partitions.write().insert(row.id, Arc::clone(&partition));

@@ -99,7 +99,7 @@ pub(super) fn last(partition: &super::Partition) -> Result<Option<(LeaderEpoch, 
 fn tail(partition: &super::Partition, image: &MetadataImage) -> Result<Tail, LogError> {
     let log = partition.log();
     let last_epoch = last(partition)?.map_or(-1, |(epoch, _)| epoch);
-    let matched_epoch = partition.read_matched_epoch();
+    let matched_epoch = partition.read_matched_epoch()?;
     let is_left_behind = was_left_behind(image, &partition.id(), last_epoch, matched_epoch);
     let committed = if is_left_behind { 0 } else { partition.lasting_high_watermark() };
 

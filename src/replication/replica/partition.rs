@@ -45,7 +45,6 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, 
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::Notify;
-use tracing::warn;
 
 use super::arrivals::Arrival;
 use super::cut_off::SILENCE;
@@ -635,18 +634,17 @@ impl Partition {
         }
     }
 
-    /// The high watermark from the last append or checkpoint. If the store cannot read it, the start of the log is safe: it rises again.
+    /// Call it before the first [`Self::set_leadership`], for a log that an earlier process has stored.
+    pub fn resume_offsets(&self, stored: rows::StoredOffsets) {
+        self.checkpoint.store(stored.high_watermark.unwrap_or(0), Ordering::Relaxed);
+        if let Some(evicted) = stored.evicted {
+            self.log.resume_evicted(evicted);
+        }
+    }
+
+    /// The high watermark from the last append or checkpoint.
     fn stored_high_watermark(&self) -> i64 {
-        let (start, end) = (self.log.start_offset(), self.log.end_offset());
-        let place = self.log.place();
-        let stored = match rows::read(&*place.store, place.local_id) {
-            Ok(rows) => rows.number(rows::HIGH_WATERMARK),
-            Err(error) => {
-                warn!(partition = %self.id(), %error, "cannot read the high watermark; it starts at the beginning of the log");
-                None
-            }
-        };
-        stored.unwrap_or(start).min(end).max(start)
+        self.checkpoint.load(Ordering::Relaxed).min(self.log.end_offset()).max(self.log.start_offset())
     }
 
     fn not_leader(&self) -> ReplicaError {

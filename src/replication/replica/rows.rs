@@ -1,9 +1,10 @@
 //! Numbers that the store keeps for a whole partition, by name.
 
 use bytes::Bytes;
+use std::ops::Range;
 
 use crate::log::epochs::Epochs;
-use crate::log::partition_log::Standing;
+use crate::log::partition_log::{Standing, evicted_in};
 use crate::store::{LocalId, LogStore, PartitionRow, StateKind, StateRow, StoreError};
 use crate::types::{BrokerId, LeaderEpoch};
 
@@ -78,15 +79,30 @@ pub fn read(store: &dyn LogStore, local_id: LocalId) -> Result<Rows, StoreError>
     store.state(local_id, StateKind::Partition).map(Rows)
 }
 
-/// The last epoch whose leader is known to have had all records of a stored log. Rows that cannot be read prove nothing.
-pub fn matched_epoch(store: &dyn LogStore, local_id: LocalId) -> Option<LeaderEpoch> {
-    let epochs = store.state(local_id, StateKind::LeaderEpoch).ok();
-    let written_in = epochs.and_then(|rows| Epochs::from_rows(&rows)?.latest()).map(|latest| latest.epoch);
-    let noted = read(store, local_id).ok().and_then(|rows| rows.number(MATCHED_EPOCH)?.try_into().ok());
-    written_in.max(noted)
+/// The last epoch whose leader is known to have had all records of a stored log.
+pub fn matched_epoch(store: &dyn LogStore, local_id: LocalId) -> Result<Option<LeaderEpoch>, StoreError> {
+    let epochs = Epochs::from_rows(&store.state(local_id, StateKind::LeaderEpoch)?);
+    let written_in = epochs.and_then(|epochs| epochs.latest()).map(|latest| latest.epoch);
+    let noted = read(store, local_id)?.number(MATCHED_EPOCH).and_then(|epoch| epoch.try_into().ok());
+    Ok(written_in.max(noted))
+}
+
+/// What a replica must know before it is served. The start reads it, because only the start can fail: no guess is safe.
+#[derive(Clone, Default)]
+pub struct StoredOffsets {
+    pub high_watermark: Option<i64>,
+    pub evicted: Option<Range<i64>>,
 }
 
 impl Rows {
+    pub fn standing(&self) -> Standing {
+        Standing::of(&self.0)
+    }
+
+    pub fn offsets(&self) -> StoredOffsets {
+        StoredOffsets { high_watermark: self.number(HIGH_WATERMARK), evicted: evicted_in(&self.0) }
+    }
+
     /// What [`follows_replica`] has stored.
     pub fn followed_replicas(&self) -> impl Iterator<Item = (BrokerId, i64)> {
         self.0.iter().filter_map(|(key, _)| {

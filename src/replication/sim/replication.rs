@@ -110,7 +110,9 @@ fn open(store: &Arc<MemoryStore>, id: BrokerId) -> Arc<Partition> {
         throttles: Arc::default(),
     };
     let row = store.partitions().expect("rows").remove(0);
-    Arc::new(Partition::open(Arc::<MemoryStore>::clone(store), &row, parts))
+    let partition = Partition::open(Arc::<MemoryStore>::clone(store), &row, parts);
+    partition.resume_offsets(crate::replica::rows::read(&**store, row.local_id).expect("rows").offsets());
+    Arc::new(partition)
 }
 
 /// The values of a log from `from` up to `to`, by offset.

@@ -59,7 +59,9 @@ pub(super) fn row(evicted: Range<i64>) -> StateRow {
     StateRow { kind: StateKind::Partition, key: Bytes::from_static(EVICTED), value: Some(value.into()) }
 }
 
-fn parse(mut value: &[u8]) -> Option<Range<i64>> {
+/// `rows` are all of [`StateKind::Partition`].
+pub fn evicted_in(rows: &[(Bytes, Bytes)]) -> Option<Range<i64>> {
+    let mut value = &rows.iter().find(|(key, _)| key == EVICTED)?.1[..];
     Some(value.try_get_i64().ok()?..value.try_get_i64().ok()?)
 }
 
@@ -91,19 +93,11 @@ impl PartitionLog {
         self.tiered_from.load(Ordering::Acquire) != NOT_TIERED || self.has_evicted()
     }
 
-    /// Reads which offsets were evicted before the log was opened. Blocks.
-    pub fn load_evicted(&self) -> Result<(), StoreError> {
-        if self.start_offset() == 0 {
-            return Ok(());
-        }
-        let place = self.place();
-        let rows = place.store.state_from(place.local_id, StateKind::Partition, EVICTED, 1)?;
-        let evicted = rows.iter().find(|(key, _)| key == EVICTED).and_then(|(_, value)| parse(value));
-
-        if let Some(evicted) = evicted.filter(|evicted| evicted.end == self.start_offset()) {
+    /// Takes what [`evicted_in`] has found before the log was opened.
+    pub fn resume_evicted(&self, evicted: Range<i64>) {
+        if evicted.end > 0 && evicted.end == self.start_offset() {
             self.evicted_from.store(evicted.start, Ordering::Release);
         }
-        Ok(())
     }
 
     /// Notes that the archive has the records from `offset` to the local start. Version 0.2.0 did not store that.

@@ -77,12 +77,16 @@ pub enum Standing {
 impl Standing {
     /// Reads the index, so it may block.
     pub fn read(store: &dyn LogStore, local_id: LocalId) -> Result<Self, StoreError> {
-        let rows = store.state(local_id, StateKind::Partition)?;
+        Ok(Self::of(&store.state(local_id, StateKind::Partition)?))
+    }
+
+    /// `rows` are all of [`StateKind::Partition`].
+    pub fn of(rows: &[(Bytes, Bytes)]) -> Self {
         if rows.iter().any(|(key, _)| key == FUTURE) {
-            return Ok(Self::Future);
+            return Self::Future;
         }
         let moves = rows.iter().find(|(key, _)| key == MOVES).and_then(|(_, value)| value.as_ref().try_into().ok());
-        Ok(Self::Current { moves: moves.map_or(0, i64::from_be_bytes) })
+        Self::Current { moves: moves.map_or(0, i64::from_be_bytes) }
     }
 
     pub fn moves(self) -> i64 {

@@ -49,10 +49,10 @@ impl Session {
 
             // So a failover waits for no comparison.
             let log = partition.log();
-            let is_of_leader =
-                log.latest_epoch().ok().flatten().is_some_and(|last| last.epoch == followed.leader_epoch);
+            let may_be_of_leader =
+                log.latest_epoch().map_or(true, |last| last.is_some_and(|last| last.epoch == followed.leader_epoch));
             let may_have_forked =
-                is_of_leader || partition.has_own_tail() || (!is_unbroken && partition.has_tail_of_leader());
+                may_be_of_leader || partition.has_own_tail() || (!is_unbroken && partition.has_tail_of_leader());
             let has_records = log.start_offset() < log.end_offset();
             let is_due =
                 has_records && (may_have_forked || partition.owes_comparison() || !followed.is_in_isr(replicator));

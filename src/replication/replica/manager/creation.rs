@@ -185,7 +185,7 @@ impl ReplicaManager {
         if error.is_some() {
             info!(topic = %wanted.topic, partition = row.id.partition, after_ms = since.elapsed().as_millis(), "created a partition after retries");
         }
-        let _ = self.serve(store, row, wanted);
+        let _ = self.serve(store, row, StoredOffsets::default(), wanted);
         drop(over);
         None
     }

@@ -256,7 +256,14 @@ impl ReplicaManager {
         let _ = log.store_rows(state);
 
         let stray = Some(Stray { checks, ..Stray::new(MOVED_AWAY, is_over) });
-        let found = Found { store, row, standing: Standing::Current { moves: 0 }, stray, suspended: Some(partition) };
+        let found = Found {
+            store,
+            row,
+            standing: Standing::Current { moves: 0 },
+            offsets: rows::StoredOffsets::default(),
+            stray,
+            suspended: Some(partition),
+        };
         self.found.write().insert(id, found);
         self.has_suspended.notify_one();
     }
@@ -410,7 +417,9 @@ impl ReplicaManager {
             return false;
         }
 
-        let stored = self.options.stores.get(found.store).and_then(|store| rows::matched_epoch(&**store, local_id));
+        // Rows that cannot be read prove nothing.
+        let stored =
+            self.options.stores.get(found.store).and_then(|store| rows::matched_epoch(&**store, local_id).ok()?);
         let in_memory = found.suspended.as_ref().map(|partition| partition.matched_epoch());
         stored.max(in_memory) < Some(rewound_in)
     }

@@ -230,7 +230,7 @@ impl Partition {
     }
 
     /// Without its rows, this log may have a hole anywhere. Readers wait until the mender has searched it.
-    pub(in crate::replica) fn note_unread_rows(&self, error: &StoreError) {
+    fn note_unread_rows(&self, error: &StoreError) {
         warn!(partition = %self.id(), %error, "cannot read whether records are missing; this replica is compared with the others");
         self.change_damage(|damage| {
             damage.check_from(self.log.start_offset());
@@ -239,6 +239,13 @@ impl Partition {
             damage.has_unread_rows = true;
         });
         self.pending_changes.mend.add(self.id());
+    }
+
+    /// As [`Self::resume_following`]. After an error, the replica counts as incomplete, and the mender tries again.
+    pub(in crate::replica) fn resume_following_or_mend(&self) {
+        if let Err(error) = self.resume_following() {
+            self.note_unread_rows(&error);
+        }
     }
 
     /// Blocks.

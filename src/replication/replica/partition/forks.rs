@@ -8,7 +8,6 @@ use tracing::error;
 
 use super::{Partition, ReplicaError};
 use crate::cluster::NO_LEADER;
-use crate::log::LogError;
 use crate::replica::followers::{FollowerFetch, LEADER_WENT_BACK};
 use crate::replica::leaders::Leaders;
 use crate::replica::reopening;
@@ -116,7 +115,7 @@ impl Partition {
 
         truncated.await?;
         if needs_refill {
-            self.resume_following().map_err(LogError::from)?;
+            self.resume_following_or_mend();
         }
         Ok(self.log.flush().await?)
     }

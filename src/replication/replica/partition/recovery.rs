@@ -41,7 +41,7 @@ impl Partition {
         let may_lack = || {
             self.log.lasting_end_offset() < known.archive.end_offset()
                 || known.archive.chain.as_ref().is_some_and(may_differ)
-                || self.lost_markers(&known.archive).is_ok_and(|markers| !markers.is_empty())
+                || !self.lost_markers(&known.archive).is_ok_and(|markers| markers.is_empty())
         };
         let was_waiting = elected.take().is_some();
         if begins && (was_waiting || may_lack()) {

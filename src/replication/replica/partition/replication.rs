@@ -446,7 +446,7 @@ impl Partition {
         changed.await?;
 
         if needs_refill {
-            self.resume_following().map_err(LogError::from)?;
+            self.resume_following_or_mend();
         }
         if removes_epoch {
             // If a power failure brought it back, it could beat the older records that take its place.

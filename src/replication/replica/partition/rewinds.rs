@@ -87,14 +87,14 @@ impl Partition {
     }
 
     /// As [`Self::matched_epoch`], with what earlier processes have stored. May block for an index read.
-    pub(in crate::replica) fn read_matched_epoch(&self) -> LeaderEpoch {
+    pub(in crate::replica) fn read_matched_epoch(&self) -> Result<LeaderEpoch, LogError> {
         let place = self.log.place();
-        rows::matched_epoch(&*place.store, place.local_id).unwrap_or(0).max(self.matched_epoch())
+        Ok(rows::matched_epoch(&*place.store, place.local_id)?.unwrap_or(0).max(self.matched_epoch()))
     }
 
     /// Whether this log may have records that the partition has lost. May block for an index read.
     pub(crate) fn has_missed_rewind(&self) -> bool {
-        self.was_rewound_after(self.matched_epoch()) && self.was_rewound_after(self.read_matched_epoch())
+        self.was_rewound_after(self.matched_epoch()) && self.was_rewound_after(self.read_matched_epoch().unwrap_or(0))
     }
 
     /// Below the archive's start, this log may have other records than those that were deleted. It must save them first.

@@ -48,7 +48,10 @@ pub(super) fn open(store: &Arc<MemoryStore>) -> Partition {
         lease: Arc::new(Lease::new(Duration::from_secs(9))),
     };
     let store: Arc<dyn LogStore> = Arc::<MemoryStore>::clone(store);
-    Partition::open(store, &rows[0], parts)
+    let stored = super::rows::read(&*store, rows[0].local_id).unwrap().offsets();
+    let partition = Partition::open(store, &rows[0], parts);
+    partition.resume_offsets(stored);
+    partition
 }
 
 pub(super) fn fixture() -> (Arc<MemoryStore>, Partition) {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::api::Broker;
 use crate::cluster::MetadataImage;
+use crate::log::LogError;
 use crate::protocol::produce_request::{ProduceRequest, TopicData};
 use crate::protocol::record_batch::BatchHeader;
 use crate::replica::Partition;
@@ -108,13 +109,17 @@ fn begun(broker: &Broker, api_version: i16, request: &ProduceRequest) -> (Vec<Gu
             let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
             // The append says what is wrong with other partitions.
             let Ok(partition) = broker.replicas.hosted(topic_id, wanted.index) else { continue };
-            let Ok(guard) = partition.log().transaction_guard(producer.id, producer.epoch, header.base_sequence) else {
-                continue;
-            };
+            let (guard, is_unknown) =
+                match partition.log().transaction_guard(producer.id, producer.epoch, header.base_sequence) {
+                    Ok(guard) => (guard, false),
+                    // The append may be able to read the producers, and find an open transaction.
+                    Err(LogError::Store(_)) => (None, true),
+                    Err(_) => continue,
+                };
             // Newer clients have another epoch in their next transaction. Even a single log directory can have a decision
             // without its marker, which would then end these records too.
             let may_have_ended = || api_version < ADDING_VERSION && is_inherited(&partition, producer.id);
-            if guard.is_some() || may_have_ended() {
+            if guard.is_some() || is_unknown || may_have_ended() {
                 partitions.entry(Arc::clone(&name)).or_default().insert(wanted.index);
                 guards.push(Guarded { partition, producer, guard });
             }
