@@ -38,30 +38,59 @@ def hand_over(site: Site, topic: Topic, leader: Node, follower: Node) -> None:
     eventually(f"node {leader.node_id} leads", leads)
 
 
+def upload_from_backup(site: Site, compacted: Node, restored: Node, copies_anew: bool = False) -> Topic:
+    """`restored` leads, and has uploaded the deleted key, but not its tombstone. `compacted` has neither."""
+    replicas = {compacted.node_id, restored.node_id}
+    config = NOT_YET_COMPACTED | {"remote.storage.enable": "false", "segment.bytes": MIB}
+    topic = site.create("table", config, replicas=f"{compacted.node_id}:{restored.node_id}")
+    topic.write(range(RECORDS), keys=1000)
+    delete(topic, b"0")
+    if copies_anew:
+        # A copy takes the batch after a gap for compacted too, and would not let a shorter backup go on.
+        topic.write([RECORDS + 1], keys=1000)
+    same(restored.stop(), 0)
+    backup = shutil.copytree(restored.folder / "data", site.folder / "backup")
+    site.restart(restored)
+    purge_first_key(site, topic)
+    if copies_anew:
+        hand_over(site, topic, restored, compacted)
+        purge_first_key(site, topic)
+        site.alter(topic, "min.compaction.lag.ms=600000")
+        same(compacted.stop(), 0)
+        compacted.empty()
+        site.restart(compacted)
+        until_in_sync(topic, replicas)
+
+    # Only full segments are due, so the tombstone stays in the tail.
+    site.alter(topic, "cleanup.policy=delete,segment.ms=86400000")
+    same(restored.stop(), 0)
+    restored.empty()
+    backup.rename(restored.folder / "data")
+    site.restart(restored)
+    until_in_sync(topic, replicas)
+    hand_over(site, topic, restored, compacted)
+    site.alter(topic, "remote.storage.enable=true")
+    topic.until_archived(200)
+    return topic
+
+
 @Schedule(seconds=15)
 def test_a_leader_does_not_continue_the_upload_of_a_replica_that_has_compacted_less(folder: FolderStore) -> None:
     with Site(folder, outside=1) as site:
         compacted, restored = site.nodes.values()
-        config = NOT_YET_COMPACTED | {"remote.storage.enable": "false", "segment.bytes": MIB}
-        topic = site.create("table", config, replicas="1:2")
-        topic.write(range(RECORDS), keys=1000)
-        delete(topic, b"0")
-        same(restored.stop(), 0)
-        backup = shutil.copytree(restored.folder / "data", site.folder / "backup")
-        site.restart(restored)
-        purge_first_key(site, topic)
-
-        # Only full segments are due, so the tombstone stays in the tail.
-        site.alter(topic, "cleanup.policy=delete,segment.ms=86400000")
-        same(restored.stop(), 0)
-        restored.empty()
-        backup.rename(restored.folder / "data")
-        site.restart(restored)
-        until_in_sync(topic, {1, 2})
-        hand_over(site, topic, restored, compacted)
-        site.alter(topic, "remote.storage.enable=true")
-        topic.until_archived(200)
+        topic = upload_from_backup(site, compacted, restored)
         hand_over(site, topic, compacted, restored)
+
+        write_and_evict(site, topic)
+        check_only_first_key_is_gone(topic)
+
+
+@Schedule(seconds=20)
+def test_a_leader_that_has_only_copied_the_compacted_log_replaces_an_outdated_chain(folder: FolderStore) -> None:
+    with Site(folder, outside=2) as site:
+        _, copied, restored = site.nodes.values()
+        topic = upload_from_backup(site, copied, restored, copies_anew=True)
+        hand_over(site, topic, copied, restored)
 
         write_and_evict(site, topic)
         check_only_first_key_is_gone(topic)

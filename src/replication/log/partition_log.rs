@@ -24,6 +24,7 @@ pub(super) use future::Unheard;
 pub use future::backfill::{Backfill, abort_markers};
 pub use future::{Content, FutureLog};
 pub use place::{Place, Standing};
+pub use replicated::Copying;
 
 use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};

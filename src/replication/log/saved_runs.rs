@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::PartitionLog;
-use super::partition_log::{Standing, Unheard};
+use super::partition_log::{Copying, Standing, Unheard};
 use crate::protocol::record_batch::Batches;
 use crate::store::check::LOST_END;
 use crate::store::{LocalId, LogStore, PartitionRow, SavedRuns, StateKind, StateRow, StoreError};
@@ -97,7 +97,8 @@ async fn append_files(log: &Arc<PartitionLog>, paths: &[&Path], is_replicated: b
                 log.flush().await?;
                 return Ok(record_count);
             }
-            log.append_replicated_in_reserve(&run.batches, lost_end_row(run.offsets.end), i64::MAX)?;
+            let copying = Copying { may_use_reserve: true, ..Copying::with(lost_end_row(run.offsets.end)) };
+            log.append_replicated(&run.batches, &copying)?;
             record_count += run.record_count;
         }
 

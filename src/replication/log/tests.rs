@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::append::BatchInfo;
 use super::compaction::dirt::{Dirt, Rules};
 use super::fixtures::{Batch, build, plain, settle};
-use super::partition_log::AppendRequest;
+use super::partition_log::{AppendRequest, Copying};
 use super::producers::{AppendOrigin, ProducerError};
 use super::read::{ReadRange, SearchMemory};
 use super::unstable::Unstable;
@@ -376,8 +376,8 @@ async fn a_follower_copies_a_log_that_starts_in_the_middle_of_a_batch() {
     let Fixture { store, log, .. } = fixture();
     log.start_over_at(3).await.expect("moved");
     let row = || StateRow { kind: StateKind::Partition, key: b"row".as_slice().into(), value: None };
-    assert_eq!(log.append_replicated(&records, row(), i64::MAX), Ok(5));
-    assert_eq!(log.append_replicated(&records, row(), i64::MAX), Ok(5), "the log has them");
+    assert_eq!(log.append_replicated(&records, &Copying::with(row())), Ok(5));
+    assert_eq!(log.append_replicated(&records, &Copying::with(row())), Ok(5), "the log has them");
     settle(store.as_ref());
     assert_eq!(log.advance_start_offset(3, Reason::DeleteRecords).await, Ok(3));
     for log in [log, reopened(store).log] {
@@ -400,7 +400,7 @@ fn replicate_run(log: &Arc<PartitionLog>, batches: &[(i64, i64)]) {
     }
 
     let row = StateRow { kind: StateKind::Partition, key: "unused".into(), value: None };
-    log.append_replicated(&run.freeze(), row, i64::MAX).expect("appended");
+    log.append_replicated(&run.freeze(), &Copying::with(row)).expect("appended");
     settle(&*log.place().store);
 }
 
@@ -504,7 +504,7 @@ async fn retention_by_size_does_not_count_truncated_records() {
         run.extend_from_slice(&batch);
     }
     let row = StateRow { kind: StateKind::Partition, key: "any".into(), value: None };
-    log.append_replicated(&run.freeze(), row, i64::MAX).expect("appended");
+    log.append_replicated(&run.freeze(), &Copying::with(row)).expect("appended");
     log.truncate(11).await.expect("truncated");
 
     let log = reopened(store).log;

@@ -41,6 +41,14 @@ pub(crate) fn purged_end_row(offset: i64) -> StateRow {
     StateRow { kind: StateKind::Partition, key: Bytes::from_static(PURGED_END), value }
 }
 
+/// The key of the row that holds [`PartitionLog::earlier_clean_end`].
+const EARLIER_CLEAN_END: &[u8] = b"earlier-clean-end";
+
+pub(super) fn earlier_clean_end_row(offset: i64) -> StateRow {
+    let value = Some(Bytes::copy_from_slice(&offset.to_be_bytes()));
+    StateRow { kind: StateKind::Partition, key: Bytes::from_static(EARLIER_CLEAN_END), value }
+}
+
 impl PartitionLog {
     /// The offset after the last tombstone or marker that compaction has removed because its time was over. 0 if there
     /// is none. A replica that has copied a compacted log assumes one wherever records were missing. Blocks for an index read.
@@ -53,6 +61,17 @@ impl PartitionLog {
 
         let offset = value.as_ref().try_into().map(i64::from_be_bytes);
         offset.map_err(|_| LogError::DamagedState { id: self.id(), what: "the end of the removed tombstones" })
+    }
+
+    /// The end of a compacted part that [`Self::clean_end`] does not show: this replica has copied it, or mending has
+    /// made it dirty again. 0 if there is none. Blocks for an index read.
+    pub fn earlier_clean_end(&self) -> Result<i64, LogError> {
+        let place = self.place();
+        let rows = place.store.state_from(place.local_id, StateKind::Partition, EARLIER_CLEAN_END, 1)?;
+        let Some((_, value)) = rows.iter().find(|(key, _)| key == EARLIER_CLEAN_END) else { return Ok(0) };
+
+        let offset = value.as_ref().try_into().map(i64::from_be_bytes);
+        offset.map_err(|_| LogError::DamagedState { id: self.id(), what: "the end of the earlier clean part" })
     }
 
     /// Whether this replica has compacted the log, even if that part is evicted. Blocks for an index read.

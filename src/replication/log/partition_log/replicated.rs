@@ -22,6 +22,25 @@ use crate::types::LeaderEpoch;
 /// The result of a queued write.
 type Pending = oneshot::Receiver<Result<(), StoreError>>;
 
+/// How [`PartitionLog::append_replicated`] stores batches.
+pub struct Copying {
+    /// It is stored with them.
+    pub row: StateRow,
+    /// As in [`super::AppendRequest`].
+    pub flush_messages: i64,
+    /// Whether they are stored even if the disk is nearly full.
+    pub may_use_reserve: bool,
+    /// Below this offset, missing records count as compacted away. See [`PartitionLog::earlier_clean_end`].
+    pub compacted_below: i64,
+}
+
+impl Copying {
+    /// Without a sync, for batches that nobody has compacted.
+    pub fn with(row: StateRow) -> Self {
+        Self { row, flush_messages: i64::MAX, may_use_reserve: false, compacted_below: 0 }
+    }
+}
+
 /// Adjacent batches of one leader epoch.
 pub(super) struct Part {
     pub(super) bytes: Range<usize>,
@@ -95,34 +114,9 @@ impl PartitionLog {
         Ok(self.loaded(&mut state)?.epochs.latest())
     }
 
-    /// Queues batches from the leader with their offsets and epochs, and stores `row` with them. Skips batches that the log has. Returns the offset after the last record.
-    /// `flush_messages` as in [`super::AppendRequest`].
-    pub fn append_replicated(
-        self: &Arc<Self>,
-        records: &Bytes,
-        row: StateRow,
-        flush_messages: i64,
-    ) -> Result<i64, LogError> {
-        self.append_parts(records, row, flush_messages, false)
-    }
-
-    /// As [`Self::append_replicated`], even if the disk is nearly full.
-    pub fn append_replicated_in_reserve(
-        self: &Arc<Self>,
-        records: &Bytes,
-        row: StateRow,
-        flush_messages: i64,
-    ) -> Result<i64, LogError> {
-        self.append_parts(records, row, flush_messages, true)
-    }
-
-    fn append_parts(
-        self: &Arc<Self>,
-        records: &Bytes,
-        row: StateRow,
-        flush_messages: i64,
-        may_use_reserve: bool,
-    ) -> Result<i64, LogError> {
+    /// Queues batches from the leader with their offsets and epochs. Skips batches that the log has. Returns the offset
+    /// after the last record.
+    pub fn append_replicated(self: &Arc<Self>, records: &Bytes, copying: &Copying) -> Result<i64, LogError> {
         let parts = parts(records)?;
         let mut state = self.state.lock();
         if self.truncating.load(Ordering::Acquire) {
@@ -140,7 +134,7 @@ impl PartitionLog {
                 return Err(LogError::DamagedRecords { id: self.id, offset: next_offset, what });
             }
             part.bytes.start = first_at;
-            self.append_part(&mut state, records, &part, row.clone(), flush_messages, may_use_reserve)?;
+            self.append_part(&mut state, records, &part, copying)?;
             self.invariants(&state);
         }
         Ok(state.next_offset)
@@ -170,10 +164,9 @@ impl PartitionLog {
         state: &mut LogState,
         records: &Bytes,
         part: &Part,
-        row: StateRow,
-        flush_messages: i64,
-        may_use_reserve: bool,
+        copying: &Copying,
     ) -> Result<(), LogError> {
+        let Copying { flush_messages, may_use_reserve, compacted_below, .. } = *copying;
         let (Some((_, first)), Some((_, last))) = (part.headers.first(), part.headers.last()) else { return Ok(()) };
         let loaded = self.loaded(state)?;
         loaded.note_epoch(first.leader_epoch, first.base_offset);
@@ -185,9 +178,14 @@ impl PartitionLog {
         }
         let mut rows = changes.begin(self, first.leader_epoch, true);
         rows.extend(state_rows(loaded.unsaved_epochs.clone()));
-        rows.push(row);
-        // What is missing may have been a tombstone, a marker or the start of an epoch.
-        rows.extend(part.compacted_end(state.next_offset).map(compaction::purged_end_row));
+        rows.push(copying.row.clone());
+        if let Some(compacted_end) = part.compacted_end(state.next_offset) {
+            // What is missing may have been a tombstone, a marker or the start of an epoch.
+            rows.push(compaction::purged_end_row(compacted_end));
+            if state.next_offset < compacted_below {
+                rows.push(compaction::earlier_clean_end_row(compacted_end.min(compacted_below)));
+            }
+        }
         let append = Append {
             local_id: self.place.load().local_id,
             base_offset: first.base_offset,
@@ -301,7 +299,9 @@ impl PartitionLog {
         // What comes in their place was never compacted.
         let clean_end = (self.clean_end()? > end_offset).then(|| compaction::clean_end_row(None));
         let purged_end = (self.purged_end()? > end_offset).then(|| compaction::purged_end_row(end_offset));
-        let of_compaction = clean_end.into_iter().chain(purged_end);
+        let earlier_end =
+            (self.earlier_clean_end()? > end_offset).then(|| compaction::earlier_clean_end_row(end_offset));
+        let of_compaction = clean_end.into_iter().chain(purged_end).chain(earlier_end);
         let of_size = has_records.then(|| self.truncated_at_row(end_offset)).transpose()?;
         let of_damage = self.lost_batches_row_below(end_offset)?.into_iter().chain(row);
         let others = of_producers.chain(of_ended).chain(of_compaction).chain(of_size).chain(of_damage);

@@ -64,7 +64,7 @@ pub async fn copy(from: &PartitionLog, to: &Arc<PartitionLog>) {
     let range = ReadRange { from_offset, end_offset, max_bytes: 1 << 20, at_least_one: true, most_bytes: 1 << 20 };
     let records = from.read(&range).await.expect("read").pieces.concat().into();
     let row = StateRow { kind: StateKind::Partition, key: b"row".as_slice().into(), value: None };
-    assert_eq!(to.append_replicated(&records, row, i64::MAX), Ok(end_offset));
+    assert_eq!(to.append_replicated(&records, &Copying::with(row)), Ok(end_offset));
     settle(&*to.place().store);
 }
 

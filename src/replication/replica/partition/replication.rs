@@ -10,7 +10,7 @@ use tracing::info;
 use super::recovery::RECOVERY_CHECK;
 use super::{Leadership, Partition, ReplicaError, rows};
 use crate::log::LogError;
-use crate::log::partition_log::History;
+use crate::log::partition_log::{Copying, History};
 use crate::log::removal::Reason;
 use crate::protocol::record_batch::{BatchView, Batches};
 use crate::replica::deleted_batches;
@@ -300,11 +300,12 @@ impl Partition {
         let (replicas, leader) = (unchanged.replicas, unchanged.leader);
         self.tail_source.store(leader, Ordering::Relaxed);
         let from_offset = self.log.next_offset();
-        let mut appended = self.log.append_replicated(records, row.clone(), flush_messages);
+        let copying = Copying { row, flush_messages, may_use_reserve: false, compacted_below: self.compacted_below() };
+        let mut appended = self.log.append_replicated(records, &copying);
         if let Err(LogError::Store(StoreError::LowSpace { free_bytes, needed_bytes })) = appended {
             let is_needed = others_in_sync() < self.min_in_sync().min(replicas);
             if self.are_from_coordinator(records) || may_copy_into_reserve(is_needed, free_bytes, needed_bytes) {
-                appended = self.log.append_replicated_in_reserve(records, row, flush_messages);
+                appended = self.log.append_replicated(records, &Copying { may_use_reserve: true, ..copying });
             }
         }
         drop(unchanged);

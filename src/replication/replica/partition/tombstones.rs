@@ -49,7 +49,7 @@ impl Partition {
     pub(crate) fn has_compacted_part(&self) -> Result<bool, LogError> {
         let start_offset = self.log.start_offset();
         let has_copied = self.config.load().was_compacted && self.log.purged_end()? > start_offset;
-        Ok(has_copied || self.log.clean_end()? > start_offset)
+        Ok(has_copied || self.any_clean_end()? > start_offset)
     }
 
     /// After a restart, the high watermark may be from before the last append. But only committed records are compacted.
