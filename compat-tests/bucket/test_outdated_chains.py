@@ -96,6 +96,25 @@ def test_a_leader_that_has_only_copied_the_compacted_log_replaces_an_outdated_ch
         check_only_first_key_is_gone(topic)
 
 
+@Schedule(seconds=20)
+def test_a_new_replica_gets_no_deleted_key_from_a_chain_whose_uploads_are_disabled(folder: FolderStore) -> None:
+    with Site(folder, outside=1) as site:
+        compacted, restored = site.nodes.values()
+        topic = upload_from_backup(site, compacted, restored)
+        site.alter(topic, "remote.log.copy.disable=true")
+        hand_over(site, topic, compacted, restored)
+        eventually("it has replaced the chain", lambda: "rebuilt the partition's archive" in compacted.log)
+
+        same(restored.stop(), 0)
+        restored.empty()
+        site.restart(restored)
+        until_in_sync(topic, {1, 2})
+        hand_over(site, topic, restored, compacted)
+        site.alter(topic, "remote.log.copy.disable=false")
+        write_and_evict(site, topic)
+        check_only_first_key_is_gone(topic)
+
+
 @Schedule(seconds=25)
 def test_a_restored_chain_from_before_a_compaction_is_replaced(folder: FolderStore) -> None:
     with Site(folder, outside=1) as site:

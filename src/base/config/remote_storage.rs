@@ -21,7 +21,7 @@ pub enum RemoteStorage {
     /// Nothing goes to the bucket. What is there stays.
     Off,
     Copy,
-    /// `remote.log.copy.disable`: what is in the bucket can be read, and nothing is added.
+    /// `remote.log.copy.disable`: what is in the bucket can be read, and only repairs upload.
     ReadOnly,
     /// Nothing goes to the bucket, and what is there is deleted.
     Delete,

@@ -58,6 +58,7 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
             if is_claimed {
                 partition.request_audit();
             }
+            repair::check_stopped_chain(archiver, partition);
             maintenance.look_at(partition);
         }
     }

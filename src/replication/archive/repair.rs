@@ -12,6 +12,7 @@ use crate::bucket::Bucket;
 use crate::bucket::inventory::{Inventory, unless_lost};
 use crate::cluster::metadata::archive::{Archive, REBUILDS_SINCE};
 use crate::cluster::quorum::versions::FINALISE;
+use crate::config::topic::RemoteStorage;
 use crate::log::epochs::Epochs;
 use crate::replica::Partition;
 use crate::types::LeaderEpoch;
@@ -21,6 +22,25 @@ pub(super) fn is_due(partition: &Partition) -> bool {
     let has_unreachable_records = !partition.unarchived_gap().is_empty() || lacks_tiered_chain(partition);
     let has_old_metadata = leads && has_unreachable_records && !partition.stays_whole();
     partition.config().remote.is_enabled() && (has_old_metadata || partition.is_suspect(0..i64::MAX))
+}
+
+/// An outdated chain is usually found before an upload. Without uploads it must be replaced too: a new replica would
+/// rely on it, and could not tell that it has deleted keys. May block for an index read.
+pub(super) fn check_stopped_chain(archiver: &Archiver, partition: &Partition) {
+    if partition.config().remote != RemoteStorage::ReadOnly {
+        return;
+    }
+    let Ok(leadership) = partition.check_leader(-1) else { return };
+    let Some(archive) = partition.archive() else { return };
+
+    let may_rebuild = archiver.cluster.image().format_version() >= REBUILDS_SINCE;
+    // After an error, the audit asks again until it has an answer.
+    if may_rebuild
+        && partition.begin_chain_check(leadership.leader_epoch)
+        && partition.is_chain_outdated(&archive).unwrap_or(true)
+    {
+        partition.request_audit();
+    }
 }
 
 /// Whether the log has evicted records, but the metadata is from a time when the disk had all of them.

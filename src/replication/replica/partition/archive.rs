@@ -7,6 +7,7 @@
 //! ```
 
 use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +26,7 @@ use crate::log::read::{ReadRange, Records, SearchMemory};
 use crate::protocol::records::TimestampOffset;
 use crate::replica::archiving::Archiving;
 use crate::store::StoreError;
+use crate::types::LeaderEpoch;
 use crate::types::topic_name::{SCHEMAS_TOPIC, is_internal};
 
 #[derive(Default)]
@@ -34,6 +36,8 @@ pub(super) struct ArchiveState {
     known: ArcSwapOption<Known>,
     pub evidence: Evidence,
     chain_lock: RwLock<()>,
+    /// See [`Partition::begin_chain_check`].
+    pub checked_in: Mutex<Option<LeaderEpoch>>,
 }
 
 impl ArchiveState {

@@ -7,6 +7,7 @@ use super::Partition;
 use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::log::LogError;
 use crate::log::partition_log::EvictedTo;
+use crate::types::LeaderEpoch;
 
 impl Partition {
     /// Below this offset, the records of this replica may lack tombstones. That includes the evicted ones. Blocks.
@@ -31,6 +32,12 @@ impl Partition {
         // A follower takes any gap in its copy for a removed tombstone, also that of a repair. So the purged end counts
         // only within the clean part, which includes what is evicted.
         Ok(self.any_clean_end()? > chain.end_offset() && self.purged_end()? > chain.end_offset())
+    }
+
+    /// Returns false if this leader has already checked whether its chain is outdated. Nobody compacts a tiered log,
+    /// so one index read in each epoch is enough.
+    pub(crate) fn begin_chain_check(&self, leader_epoch: LeaderEpoch) -> bool {
+        self.archive.checked_in.lock().replace(leader_epoch) != Some(leader_epoch)
     }
 
     /// The end of the clean part, whichever replica has compacted it. At least the local start. Blocks.
