@@ -389,7 +389,7 @@ impl Rebuild<'_> {
         let numbers = segments.iter().map(|segment| if segment.is_hole() { 0 } else { segment.number });
         let lowest_number = numbers.fold(newest.number, u64::min);
         let old_number = self.archive.chain.map(|chain| chain.first_number);
-        // Readers' caches and menders tell chains apart by that number.
+        // So the outdated objects go, and no later rebuild takes them, unless the new chain may still need one.
         let first_number = match old_number {
             Some(old_number) if self.replaces_tiered_chain() => old_number.max(lowest_number),
             _ => old_number.unwrap_or(lowest_number),

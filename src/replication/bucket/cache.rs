@@ -45,8 +45,8 @@ const LOST_LATELY: Duration = Duration::from_secs(600);
 #[derive(Clone, Copy, Debug)]
 pub struct Source {
     pub id: TopicIdPartition,
-    /// Tells the partition's chains apart: a later one may have other records at the same offsets.
-    pub first_number: u64,
+    /// Rises with each new or rebuilt chain of the partition, which may have other records at the same offsets.
+    pub version: u64,
     pub newest: Link,
 }
 
@@ -97,7 +97,7 @@ type Key = (TopicIdPartition, u64, i64);
 
 impl Source {
     fn key(&self, offset: i64) -> Key {
-        (self.id, self.first_number, offset)
+        (self.id, self.version, offset)
     }
 }
 

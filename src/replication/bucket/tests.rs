@@ -36,7 +36,7 @@ async fn chain(objects: &Arc<MemoryBucket>, id: TopicIdPartition, count: i64) ->
         segments.push(segment);
     }
     let newest = Link { segment: *segments.last().unwrap(), previous: segments.iter().rev().nth(1).copied() };
-    (segments, Source { id, first_number: 0, newest })
+    (segments, Source { id, version: 0, newest })
 }
 
 async fn read(bucket: &Arc<Bucket>, source: &Source, offset: i64) -> Result<i64, BucketError> {

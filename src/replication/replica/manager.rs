@@ -29,7 +29,7 @@ use super::clock_jumps::ClockJumps;
 use super::copy_gate::CopyGate;
 use super::followers::AbsentBrokers;
 use super::gathered::Gathered;
-use super::partition::{IsrMetrics, Partition, PartitionParts, ReplicaError};
+use super::partition::{ArchiveNotes, IsrMetrics, Partition, PartitionParts, ReplicaError};
 use super::pending_changes::PendingChanges;
 use super::removals::Removals;
 use super::rows;
@@ -40,7 +40,6 @@ use crate::cluster::metadata::archive::Archive;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::once_compacted;
-use crate::cluster::metadata::purged_ends;
 use crate::cluster::metadata::record::{NO_LEADER, PartitionState, ResourceKind};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::log::partition_log::{Place, Standing};
@@ -326,14 +325,14 @@ impl ReplicaManager {
         self.archiving.may_upload.store(image.may_use_bucket(self.options.broker_id), Ordering::Release);
         for id in &delta.archives {
             let Some(archive) = image.archive(id) else { continue };
-            let purged_end = purged_ends::get(image, *id);
+            let notes = ArchiveNotes::of(image, *id);
             if let Some(creating) = self.creating.lock().get_mut(id) {
                 creating.wanted.archive = Some(Arc::clone(archive));
-                creating.wanted.purged_end = purged_end;
+                creating.wanted.archive_notes = notes;
             } else if let Some(partition) = self.partition(id.topic_id, id.partition) {
                 // The eviction must know that before it sees a later log start.
                 partition.set_rewound_in(image.rewound_in(id));
-                partition.set_archive(archive, purged_end, &self.archiving);
+                partition.set_archive(archive, notes, &self.archiving);
                 self.archiving.to_evict.add(*id);
             }
         }
@@ -414,7 +413,7 @@ impl ReplicaManager {
             state: self.without_old_leader(image, state),
             config: Arc::clone(&shared.config),
             archive: image.archive(&id).cloned(),
-            purged_end: purged_ends::get(image, id),
+            archive_notes: ArchiveNotes::of(image, id),
             rewound_in: image.rewound_in(&id),
             last_lost_tail: image.last_lost_tail(&id),
             is_registered: self.may_lead(image),
@@ -501,7 +500,7 @@ impl ReplicaManager {
         // Metadata from a backup may not know the archive.
         let archive = wanted.archive.clone().or_else(|| partition.log().has_evicted().then(Arc::default));
         if let Some(archive) = &archive {
-            partition.set_archive(archive, wanted.purged_end, &self.archiving);
+            partition.set_archive(archive, wanted.archive_notes, &self.archiving);
             // If the bucket is lost or another cluster's, the leader's disk may have the last copy.
             let may_skip = self.options.config.load().follower_fetch_last_tiered_offset_enable
                 && self.archiving.may_evict.load(Ordering::Acquire)
@@ -704,7 +703,7 @@ struct Wanted {
     last_lost_tail: Option<LeaderEpoch>,
     is_registered: bool,
     archive: Option<Arc<Archive>>,
-    purged_end: i64,
+    archive_notes: ArchiveNotes,
     config: Arc<TopicConfig>,
 }
 

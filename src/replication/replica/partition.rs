@@ -30,6 +30,7 @@ mod tests;
 mod tombstones;
 mod transactions;
 
+pub(super) use archive::ArchiveNotes;
 use damage::Gap;
 pub use damage::{Damage, Offer, Outcome};
 pub use given_up::GivenUp;

@@ -19,15 +19,17 @@ use super::eviction::Evidence;
 use crate::bucket::BucketError;
 use crate::bucket::cache::{Cold, Source};
 use crate::bucket::segment::Block;
+use crate::cluster::MetadataImage;
 use crate::cluster::metadata::archive::Archive;
+use crate::cluster::metadata::{purged_ends, rebuilt_numbers};
 use crate::log::LogError;
 use crate::log::archived::{Archived, ArchivedLog};
 use crate::log::read::{ReadRange, Records, SearchMemory};
 use crate::protocol::records::TimestampOffset;
 use crate::replica::archiving::Archiving;
 use crate::store::StoreError;
-use crate::types::LeaderEpoch;
 use crate::types::topic_name::{SCHEMAS_TOPIC, is_internal};
+use crate::types::{LeaderEpoch, TopicIdPartition};
 
 #[derive(Default)]
 pub(super) struct ArchiveState {
@@ -46,10 +48,24 @@ impl ArchiveState {
     }
 }
 
+/// What the metadata have beside an [`Archive`].
+#[derive(Clone, Copy, Default)]
+pub(in crate::replica) struct ArchiveNotes {
+    /// See [`purged_ends`].
+    pub purged_end: i64,
+    /// See [`rebuilt_numbers`].
+    pub rebuilt_number: u64,
+}
+
+impl ArchiveNotes {
+    pub fn of(image: &MetadataImage, id: TopicIdPartition) -> Self {
+        Self { purged_end: purged_ends::get(image, id), rebuilt_number: rebuilt_numbers::get(image, id) }
+    }
+}
+
 pub(super) struct Known {
     pub archive: Arc<Archive>,
-    /// As [`crate::cluster::metadata::purged_ends`] has it.
-    pub purged_end: i64,
+    pub notes: ArchiveNotes,
     /// Whether the evicted records must not be read from this chain. See [`Partition::is_chain_outdated`].
     is_outdated: bool,
     pub archiving: Arc<Archiving>,
@@ -57,7 +73,12 @@ pub(super) struct Known {
 
 impl Partition {
     /// Applies the archive from the image, before the leadership from the same image.
-    pub(in crate::replica) fn set_archive(&self, archive: &Arc<Archive>, purged_end: i64, archiving: &Arc<Archiving>) {
+    pub(in crate::replica) fn set_archive(
+        &self,
+        archive: &Arc<Archive>,
+        notes: ArchiveNotes,
+        archiving: &Arc<Archiving>,
+    ) {
         self.log.set_tiered_from(archive.tiered().map(|_| archive.start_offset));
         let local_start = self.log.start_offset();
         let starts_within = archive.start_offset < local_start && local_start <= archive.end_offset();
@@ -71,7 +92,7 @@ impl Partition {
 
         // Only metadata from a backup get as far as the index read.
         let is_outdated = local_start > archive.end_offset() && self.is_chain_outdated(archive).unwrap_or(true);
-        let known = Known { archive: Arc::clone(archive), purged_end, is_outdated, archiving: Arc::clone(archiving) };
+        let known = Known { archive: Arc::clone(archive), notes, is_outdated, archiving: Arc::clone(archiving) };
         self.archive.known.store(Some(Arc::new(known)));
         self.archive.is_known.store(true, Ordering::Release);
     }
@@ -230,7 +251,10 @@ impl Partition {
         if known.is_outdated {
             return Err(not_located(offsets.start));
         }
-        let source = Source { id: self.id(), first_number: chain.first_number, newest: chain.newest };
+
+        // A chain that replaces an outdated one keeps its first number if it has a hole, or one of its objects.
+        let version = chain.first_number.max(known.notes.rebuilt_number);
+        let source = Source { id: self.id(), version, newest: chain.newest };
         Ok(Some(ArchivedLog { bucket: Arc::clone(known.archiving.bucket()?), source, offsets }))
     }
 
@@ -285,4 +309,70 @@ impl Partition {
 fn not_located(offset: i64) -> LogError {
     BucketError::Unavailable(format!("this broker's metadata does not say yet where offset {offset} is in the bucket"))
         .into()
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::bucket::Bucket;
+    use crate::bucket::segment::{Earlier, Footer, Link, Segment};
+    use crate::cluster::metadata::archive::Chain;
+    use crate::cluster::metadata::record::Record;
+    use crate::log::fixtures::{build, plain};
+    use crate::log::partition_log::History;
+    use crate::log::removal::Reason;
+    use crate::protocol::record_batch::empty_batch;
+    use crate::sim::bucket::MemoryBucket;
+    use crate::sim::lone_broker::LoneBroker;
+    use crate::types::crc::crc32c;
+
+    /// A chain with first number 0, and one segment with this number. Its batch is at offset 0.
+    async fn upload(bucket: &Bucket, id: TopicIdPartition, number: u64, batch: &Bytes) -> Arc<Archive> {
+        let bytes = batch.len() as u32;
+        let block =
+            Block { base_offset: 0, end_offset: 1, max_timestamp_ms: 0, position: 0, bytes, crc: crc32c(batch) };
+        let footer = Footer {
+            cluster_id: "c".into(),
+            id,
+            blocks: vec![block],
+            aborted: vec![],
+            epochs: vec![],
+            producers: vec![],
+            earlier: Earlier::default(),
+        };
+        let mut segment = Segment { number, end_offset: 1, random: number, bytes: bytes.into(), ..Segment::default() };
+        let parts = footer.seal(&mut segment, vec![batch.clone()]).unwrap();
+        bucket.upload(&segment, footer, parts).await.unwrap();
+
+        let chain = Chain { oldest: segment, newest: Link { segment, previous: None }, ..Chain::default() };
+        Arc::new(Archive { number: number + 1, start_offset: 0, chain: Some(chain) })
+    }
+
+    async fn read_first(partition: &Partition) -> Vec<u8> {
+        let range =
+            ReadRange { from_offset: 0, end_offset: 1, max_bytes: 1000, at_least_one: true, most_bytes: usize::MAX };
+        partition.read_archived(&range).await.unwrap().unwrap().records.pieces.concat()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_gets_no_cached_block_of_a_replaced_chain_with_the_same_first_number() {
+        let mut broker = LoneBroker::start(|_| {}).await;
+        let bucket = Bucket::new(Arc::new(MemoryBucket::default()), "c".into(), Arc::clone(&broker.config));
+        broker.replicas.set_bucket(Arc::clone(&bucket));
+        let partition = Arc::clone(&broker.partition);
+        let id = partition.id();
+
+        let deleted_value = build(&plain(&[1])).freeze();
+        broker.follow(Record::ArchiveChanged { id, archive: upload(&bucket, id, 0, &deleted_value).await });
+        partition.log().start_over_with(1, History::default(), Reason::Evicted { seen_end: 1 }).await.unwrap();
+        assert_eq!(read_first(&partition).await, deleted_value);
+
+        let compacted = empty_batch(0, 0, 0);
+        let archive = upload(&bucket, id, 1, &compacted).await;
+        broker.follow(rebuilt_numbers::set(&MetadataImage::default(), id, archive.number).unwrap());
+        broker.follow(Record::ArchiveChanged { id, archive });
+        assert_eq!(read_first(&partition).await, compacted);
+    }
 }

@@ -50,7 +50,7 @@ impl Partition {
     pub(super) fn compacted_below(&self) -> i64 {
         if self.is_tiered() {
             // Nobody compacts a tiered log, so later gaps are from a repair.
-            return self.known_archive().map_or(0, |known| known.purged_end);
+            return self.known_archive().map_or(0, |known| known.notes.purged_end);
         }
 
         // After compaction has ended, a gap may be from a repair, and a chain may have the only copy of its records.
@@ -61,7 +61,7 @@ impl Partition {
     pub(super) fn note_upload(&self) -> Result<(), LogError> {
         let Some(known) = self.known_archive() else { return Ok(()) };
         let Some(&Chain { first_number, oldest, .. }) = known.archive.tiered() else { return Ok(()) };
-        let purged_end = known.purged_end.max(self.purged_offsets()?.end);
+        let purged_end = known.notes.purged_end.max(self.purged_offsets()?.end);
         if purged_end <= self.log.start_offset().max(known.archive.start_offset) {
             return Ok(());
         }
@@ -80,6 +80,7 @@ impl Partition {
 mod tests {
     use std::sync::Arc;
 
+    use super::super::ArchiveNotes;
     use super::super::tests::{fixture, led_by, open};
     use super::*;
     use crate::bucket::segment::{Link, Segment};
@@ -124,7 +125,8 @@ mod tests {
     async fn a_gap_that_is_copied_after_the_compacted_part_of_a_tiered_log_outdates_no_chain() {
         let (_store, partition) = fixture();
         set_policy(&partition, false, true);
-        partition.set_archive(&tiered_to(12), 10, &Arc::default());
+        let notes = ArchiveNotes { purged_end: 10, ..ArchiveNotes::default() };
+        partition.set_archive(&tiered_to(12), notes, &Arc::default());
         copy_gap(&partition, 0, 15).await;
         copy_gap(&partition, 15, 20).await;
 
