@@ -3,11 +3,12 @@
 import contextlib
 import shutil
 
-from kit import LATEST, MIB, Site, Topic, ottla, same
+from kit import LATEST, MIB, Site, Topic, ottla, same, why
 from nodes import Node, eventually
 from runner import Schedule
 from stores import FolderStore
 from test_compacted import COMPACTED, EAGER, delete, values_of
+from test_last_copies import spoil_disk
 from test_outdated_copies import NOT_YET_COMPACTED, purge_first_key
 from test_replicas import until_in_sync
 from test_restored_policy import TIERED, delete_first_key, objects_of, stop_and_restore_controller, tier
@@ -150,6 +151,47 @@ def test_a_restored_chain_from_before_a_compaction_is_replaced(folder: FolderSto
         for topic in topics:
             write_and_evict(site, topic)
             check_only_first_key_is_gone(topic)
+
+
+@Schedule(seconds=25)
+def test_an_only_replica_with_damage_and_an_outdated_chain_names_the_ways_out(folder: FolderStore) -> None:
+    with Site(folder, outside=1) as site:
+        controller, broker = site.nodes.values()
+        topics = copied, ignored = [site.create(name, EAGER | {"segment.bytes": MIB}, replicas="2") for name in ("copied", "ignored")]
+        for topic in topics:
+            topic.write(range(RECORDS), keys=1000)
+            topic.until_archived(RECORDS)
+        ottla("store", "backup", site.folder / "backup", "--config", controller.write_properties())
+        old_chains = objects_of(folder, copied) | objects_of(folder, ignored)
+        for topic in topics:
+            site.alter(topic, "cleanup.policy=compact")
+            delete_first_key(topic)
+
+        spoil_disk(broker, 150)
+        controller.kill()
+        controller.empty()
+        (site.folder / "backup").rename(controller.folder / "data")
+        for key in folder.sizes("segments/"):
+            folder.delete(key)
+        for key, content in old_chains.items():
+            folder.put(key, content)
+        site.restart(controller)
+        # As the broker advises, to accept the old retention.
+        (broker.folder / "data/history/retention.json").unlink(missing_ok=True)
+        site.restart(broker)
+        site.bucket("claim", "--yes")
+        eventually("it names the setting", lambda: "set ottla.outdated.replica.policy" in why(broker), 20)
+
+        site.alter(copied, "ottla.outdated.replica.policy=copy")
+        write_and_evict(site, copied)
+        assert set(range(1, RECORDS)) <= set(copied.read())
+
+        site.alter(ignored, "ottla.outdated.replica.policy=ignore")
+        same(broker.stop(), 0)
+        ottla("store", "repair", "--yes", "--config", broker.write_properties())
+        site.restart(broker)
+        write_and_evict(site, ignored)
+        same({0, 1, 150, RECORDS - 1} & set(ignored.read()), {1, RECORDS - 1})
 
 
 @Schedule(seconds=30)

@@ -101,10 +101,7 @@ impl Rebuild<'_> {
         let holes: Vec<_> = entries.iter().filter(|entry| entry.is_lost).map(|entry| entry.segment.offsets()).collect();
         if let Some(hole) = holes.iter().find(|hole| hole.end > objects_end) {
             // The old chain may have the only intact copy.
-            return Err(ArchiveError::Waits(format!(
-                "the log must replace its archive, but cannot read offset {}",
-                hole.start
-            )));
+            return Err(damaged_replacement(hole.start));
         }
         if recovered_segments > 0 || !self.old_chain_works().await? {
             for entry in &mut entries {
@@ -442,6 +439,13 @@ impl Rebuild<'_> {
         self.bucket.upload(&new, footer, parts).await?;
         Ok(new)
     }
+}
+
+/// The log must replace an outdated chain, and lacks records itself. If it is the only replica, a person must decide.
+pub(super) fn damaged_replacement(offset: i64) -> ArchiveError {
+    ArchiveError::Waits(format!(
+        "the archive may have deleted keys, and the log that must replace it is damaged at or after offset {offset}. If no other replica has these records, set {POLICY} for the topic: copy takes what the archive has of them, though deleted keys may come back, and ignore lets `ottla store repair` give them up"
+    ))
 }
 
 /// The brokers' default does not count: whoever has set it has not looked at this topic's objects.

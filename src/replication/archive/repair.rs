@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::copies::Copies;
 use super::peers::Peers;
-use super::rebuild::Rebuild;
+use super::rebuild::{Rebuild, damaged_replacement};
 use super::upload::{Extent, Paces, Upload};
 use super::{ArchiveError, Archiver};
 use crate::bucket::Bucket;
@@ -113,7 +113,7 @@ pub(super) async fn audit(
         offsets.end = offsets.end.max(partition.log().start_offset());
     }
     if is_outdated {
-        offsets.end = end_of_replacement(partition, offsets.end)?;
+        offsets.end = end_of_replacement(partition, archive, offsets.end)?;
     }
 
     let inventory = verified_inventory(bucket, partition, archive, offsets.start).await?;
@@ -144,9 +144,13 @@ pub(super) async fn audit(
 }
 
 /// How far the chain must reach that replaces an outdated one. Fails until the disk can give its part.
-fn end_of_replacement(partition: &Partition, least_end: i64) -> Result<i64, ArchiveError> {
+fn end_of_replacement(partition: &Partition, archive: &Archive, least_end: i64) -> Result<i64, ArchiveError> {
     let end_offset = partition.purged_end()?.max(least_end);
     let needs_disk = end_offset > partition.log().start_offset();
+    let archived_gap = partition.damage().gap_in_records().filter(|offset| *offset < archive.end_offset());
+    if needs_disk && let Some(offset) = archived_gap {
+        return Err(damaged_replacement(offset));
+    }
     if needs_disk && (!partition.is_mended() || partition.last_stable_offset() < end_offset) {
         return Err(ArchiveError::Waits(
             "the archive may have deleted keys, and the log cannot replace it yet".to_owned(),

@@ -131,7 +131,7 @@ impl Damage {
     }
 
     /// Without missing markers, which a log restores from its own rows.
-    pub(in crate::replica) fn gap_in_records(&self) -> Option<i64> {
+    pub(crate) fn gap_in_records(&self) -> Option<i64> {
         let known = self.awaited.iter().chain(&self.scrubbed);
         known.map(|offsets| offsets.start).chain(self.unchecked_from).min()
     }
