@@ -2,6 +2,7 @@
 
 import contextlib
 import shutil
+import time
 
 from kit import LATEST, MIB, Site, Topic, ottla, same, why
 from nodes import Node, eventually
@@ -181,6 +182,9 @@ def test_an_only_replica_with_damage_and_an_outdated_chain_names_the_ways_out(fo
         site.restart(broker)
         site.bucket("claim", "--yes")
         eventually("it names the setting", lambda: "set ottla.outdated.replica.policy" in why(broker), 20)
+        eventually("it reports the stopped uploads", lambda: "must be rebuilt first" in broker.log)
+        time.sleep(0.5)
+        assert broker.log.count("must be rebuilt first") <= len(topics), "the warning is repeated"
 
         site.alter(copied, "ottla.outdated.replica.policy=copy")
         write_and_evict(site, copied)

@@ -190,8 +190,15 @@ impl Tails {
             let (archiver, paces, mut tail) = (Arc::clone(&self.archiver), Arc::clone(&self.paces), *known);
             known.is_busy = true;
             self.running.spawn(async move {
+                let Ok(no_repair) = partition.chain_lock().try_read() else {
+                    // The last problem is not over, so nothing is noted.
+                    tail.rests_until = Instant::now() + QUICK_CHECK;
+                    return (Arc::clone(&partition), tail);
+                };
+
                 let began = Instant::now();
                 let result = catching_panics(tail.work(&archiver, &paces, &partition, due)).await;
+                drop(no_repair);
                 match &result {
                     Err(ArchiveError::Log(error)) => drop(partition.read_failed(error)),
                     Err(ArchiveError::Bucket(error)) if error.is_loss() => partition.request_audit(),
@@ -279,7 +286,6 @@ impl Tail {
         partition: &Partition,
         due: Due,
     ) -> Result<u64, ArchiveError> {
-        let Ok(_no_repair) = partition.chain_lock().try_read() else { return Ok(0) };
         if self.lacks_quorum {
             // This changes nothing. Without it, each try would leave segments that nobody commits.
             let (id, leader_epoch, change) = (partition.id(), self.leader_epoch, ArchiveChange::Trim(None));
@@ -288,7 +294,11 @@ impl Tail {
         let (log, archive) = (partition.log(), partition.archive().unwrap_or_default());
         if archiver.cluster.image().format_version() >= REBUILDS_SINCE && partition.is_chain_outdated(&archive)? {
             partition.suspect(archive.end_offset() - 1);
-            return Err(ArchiveError::Waits("the archive may have deleted keys, and must be rebuilt first".to_owned()));
+            // The problems of a tail that is not measured are forgotten, so the log would repeat this one all the time.
+            if due != Due::Measure {
+                let why = "the archive may have deleted keys, and must be rebuilt first";
+                return Err(ArchiveError::Waits(why.to_owned()));
+            }
         }
 
         let mut bytes = 0;
