@@ -5,6 +5,7 @@ import http.client
 import pathlib
 import select
 import time
+from collections.abc import Iterator
 from typing import Any
 
 from deposed import LONG_SESSIONS, REQUEST_TIMED_OUT, add_offsets, begin, committed, end
@@ -67,6 +68,24 @@ def leader_and_followers(cluster: Cluster) -> list[Node]:
 def is_stopped(node: Node) -> bool:
     threads = pathlib.Path(f"/proc/{node.process.pid}/task").glob("*/status")
     return all("State:\tT" in status.read_text() for status in threads)
+
+
+@contextlib.contextmanager
+def standing_still(node: Node) -> Iterator[None]:
+    pause(node)
+    until("all its threads stand still", lambda: is_stopped(node))
+    yield
+    resume(node)
+    # Nothing shows that a request is dropped.
+    time.sleep(1)
+
+
+def give_up(node: Node, api: str, version: int, request: dict[str, Any]) -> None:
+    """Nothing shows that the request has begun, or that the nodes have seen its connection end."""
+    with contextlib.closing(Connection(node.bootstrap)) as connection:
+        connection.send(api, version, request)
+        time.sleep(0.3)
+    time.sleep(0.3)
 
 
 def apply_earlier_changes(node: Node) -> None:
@@ -148,6 +167,34 @@ def test_a_paused_node_drops_the_overdue_deletion_of_a_client_that_has_left() ->
         time.sleep(1)
         apply_earlier_changes(paused)
         assert "records" in tool("topics", "--list", node=node).split()
+
+
+def reassignment(replicas: list[int] | None) -> dict[str, Any]:
+    """Without replicas, the request cancels one."""
+    return {"TimeoutMs": 60_000, "Topics": [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "Replicas": replicas}]}]}
+
+
+def first_partition(node: Node) -> dict[str, Any]:
+    return dict(ask(node, "Metadata", 9, {"Topics": [{"Name": "records"}]})["Topics"][0]["Partitions"][0])
+
+
+@Schedule(seconds=15)
+def test_an_overdue_change_that_waits_for_a_drain_is_dropped_when_its_client_leaves() -> None:
+    with Cluster(voters=1, outside=3, settings=LONG_SESSIONS) as cluster:
+        controller, other, new_leader, stopped = cluster.nodes.values()
+        create(controller, "records", "1")
+        # This reassignment never ends. To cancel it deposes the leader, and so does the leader's unregistration.
+        assert stopped.stop() == 0
+        assert ask(controller, "AlterPartitionReassignments", 0, reassignment([3, 1, 4]))["ErrorCode"] == 0
+        until("the new replica is in sync", lambda: 3 in first_partition(controller)["IsrNodes"])
+        tool("leader-election", "--election-type", "preferred", "--topic", "records", "--partition", 0, node=controller)
+        until("it leads", lambda: first_partition(controller)["LeaderId"] == 3)
+
+        for api, request in (("AlterPartitionReassignments", reassignment(None)), ("UnregisterBroker", {"BrokerId": 3})):
+            with standing_still(new_leader):
+                for node in (controller, other):
+                    give_up(node, api, 0, request)
+            assert first_partition(controller)["LeaderId"] == 3, f"{api} was carried out"
 
 
 def offset_commit(producer: dict[str, Any], offset: int) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 //! From a frame to its handler: parses the header, checks the version, finds the API's row and updates the metrics.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use tokio::time::Instant;
 use tracing::debug;
 
+use super::envelope::Envelope;
 use super::request::access;
 use super::request::context::{
     Begun, CloseReason, ClosedBy, Connection, Dispatch, FirstStage, Outcome, Reply, RequestContext, Scope,
@@ -63,8 +64,7 @@ impl Dispatch for Dispatcher {
             if let Err(reason) = access::check_node(&self.broker, connection, parsed.api_key) {
                 return refuse(reason);
             }
-            let answer = answer_node(Arc::clone(&self.broker), Arc::clone(connection), parsed, frame, memory);
-            return Begun::alone(answer);
+            return answer_node(Arc::clone(&self.broker), Arc::clone(connection), parsed, frame, memory);
         }
         if scope != Scope::Controller && self.broker.cluster.is_stale() {
             return refuse(CloseReason::StaleMetadata);
@@ -141,20 +141,33 @@ fn has_time_quota(api_key: i16) -> bool {
 }
 
 /// Answers another node of the cluster.
-async fn answer_node(
+fn answer_node(
     broker: Arc<Broker>,
     connection: Arc<Connection>,
     header: RequestHeader,
     message: BytesMut,
     memory: Arc<Reservation>,
-) -> Outcome {
-    let answer = match header.api_key {
-        peers::QUORUM_KEY => broker.cluster.answer(&message, connection.id).await,
-        _ => super::envelope::answer(&broker, &connection, &message, memory).await,
+) -> Begun {
+    if header.api_key == peers::QUORUM_KEY {
+        return Begun::alone(async move {
+            let answer = broker.cluster.answer(&message, connection.id).await;
+            Ok(Some(reply_to_node(&header, answer)))
+        });
+    }
+
+    let envelope = Envelope::open(&message);
+    let needs_client = envelope.needs_client();
+    let outcome = async move {
+        let answer = envelope.answer(&broker, &connection, memory).await;
+        Ok(Some(reply_to_node(&header, answer)))
     };
+    Begun { needs_client, ..Begun::alone(outcome) }
+}
+
+fn reply_to_node(header: &RequestHeader, answer: Bytes) -> Reply {
     let mut head = BytesMut::new();
     header::put_response(&mut head, header.api_key, header.api_version, header.correlation_id);
-    Ok(Some(Reply::new(vec![head.freeze().into(), answer.into()], ErrorTally::default())))
+    Reply::new(vec![head.freeze().into(), answer.into()], ErrorTally::default())
 }
 
 /// Times a handler's future. Its first poll is the request's first stage.

@@ -8,26 +8,39 @@ use std::sync::Arc;
 use super::Broker;
 use super::request::context::{Connection, FirstStage, Reply, RequestContext, Scope};
 use super::table;
-use crate::cluster::metadata::format::encode;
+use crate::cluster::metadata::format::{FormatError, encode};
 use crate::peers::leader::{Decided, PassedOn};
 use crate::protocol::header;
 use crate::security::principal::Principal;
 use crate::types::budget::Reservation;
 use crate::types::piece::Piece;
 
-/// Answers another node of the cluster.
-pub async fn answer(broker: &Arc<Broker>, connection: &Connection, message: &[u8], memory: Arc<Reservation>) -> Bytes {
-    let decided = match PassedOn::decode(message) {
-        Ok((passed, principal)) => decide(broker, connection, passed, principal, memory).await,
-        Err(error) => Decided::Failed(error.to_string()),
-    };
-    encode(&decided).map_or_else(
-        |error| {
-            tracing::error!(%error, "an answer to another node cannot be encoded");
-            Bytes::new()
-        },
-        Bytes::from,
-    )
+/// A request that another node of the cluster has passed on, and who has sent it.
+pub struct Envelope(Result<(PassedOn, Option<Principal>), FormatError>);
+
+impl Envelope {
+    pub fn open(message: &[u8]) -> Self {
+        Self(PassedOn::decode(message))
+    }
+
+    /// See [`table::ApiRow::needs_client`]. The other node closes its connection when the client has left.
+    pub fn needs_client(&self) -> bool {
+        self.0.as_ref().is_ok_and(|(passed, _)| table::needs_client_at_leader(passed.api_key))
+    }
+
+    pub async fn answer(self, broker: &Arc<Broker>, connection: &Connection, memory: Arc<Reservation>) -> Bytes {
+        let decided = match self.0 {
+            Ok((passed, principal)) => decide(broker, connection, passed, principal, memory).await,
+            Err(error) => Decided::Failed(error.to_string()),
+        };
+        encode(&decided).map_or_else(
+            |error| {
+                tracing::error!(%error, "an answer to another node cannot be encoded");
+                Bytes::new()
+            },
+            Bytes::from,
+        )
+    }
 }
 
 async fn decide(
@@ -53,9 +66,8 @@ async fn decide(
     };
     let nobody = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0);
     let client = passed.client.unwrap_or(nobody);
-    let asked = Connection::new(connection.id, Arc::clone(&connection.listener), client, connection.local_address);
     let context = RequestContext {
-        connection: Arc::new(asked),
+        connection: Arc::new(connection.of_remote_client(client)),
         api_key,
         api_version,
         correlation_id: 0,

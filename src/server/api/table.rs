@@ -78,6 +78,11 @@ const fn needs_client(key: ApiKey) -> bool {
     )
 }
 
+/// [`ApiRow::needs_client`] of a request that is passed on to the quorum's leader.
+pub fn needs_client_at_leader(api_key: i16) -> bool {
+    find(api_key, Scope::Node).is_some_and(|row| row.needs_client)
+}
+
 /// After the versions, each row says what the API [`Needs`].
 macro_rules! row {
     // A handler returns its response; `reply` does the rest. The last argument is one of [`Refusals`].

@@ -17,9 +17,15 @@ use crate::types::BrokerId;
 
 pub async fn broker(
     broker: &Arc<Broker>,
-    _: &RequestContext,
+    context: &RequestContext,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
+    // It may wait long for the broker to drain.
+    let unregistered = context.while_client_stays(unregister_broker(broker, request)).await;
+    unregistered.unwrap_or_else(|error| UnregisterBrokerResponse::default().with_error_code(error.code()))
+}
+
+async fn unregister_broker(broker: &Broker, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
     let id = request.broker_id.0;
     let keeps_last_copies = request.unknown_tagged_fields.contains_key(&KEEP_LAST_COPIES_TAG);
     // Only the active controller has reports, and on any other node the proposal fails too.

@@ -56,7 +56,7 @@ pub struct Connection {
     software: RwLock<Option<(ClientSoftware, Counted)>>,
     /// How long the client must wait for its quotas, in milliseconds, until the connection's task has seen it.
     mute_ms: AtomicU64,
-    has_ended: AtomicBool,
+    has_ended: Arc<AtomicBool>,
     /// Whether it has no socket, as for the console.
     pub is_local: bool,
 }
@@ -66,7 +66,7 @@ impl Connection {
         let activity = Activity::default();
         let (principal, login) = (ArcSwap::new(Principal::anonymous()), OnceLock::new());
         let (software, mute_ms) = (RwLock::new(None), AtomicU64::new(0));
-        let has_ended = AtomicBool::new(false);
+        let has_ended = Arc::default();
         Self {
             id,
             listener,
@@ -80,6 +80,12 @@ impl Connection {
             has_ended,
             is_local: false,
         }
+    }
+
+    /// The client of a request that another node has passed on over this connection. It ends with this one.
+    pub fn of_remote_client(&self, client_address: SocketAddr) -> Self {
+        let connection = Self::new(self.id, Arc::clone(&self.listener), client_address, self.local_address);
+        Self { has_ended: Arc::clone(&self.has_ended), ..connection }
     }
 
     /// Tells the requests that still run that nobody waits for them.

@@ -27,9 +27,15 @@ const LONGEST_SHRINK_WAIT: Duration = Duration::from_secs(5);
 
 pub async fn handle(
     broker: &Arc<Broker>,
-    _: &RequestContext,
+    context: &RequestContext,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
+    // It may wait long for the bucket, or for leaders to drain.
+    let reassigned = context.while_client_stays(reassign(broker, request)).await;
+    reassigned.unwrap_or_else(|error| AlterPartitionReassignmentsResponse::default().with_error_code(error.code()))
+}
+
+async fn reassign(broker: &Broker, request: AlterPartitionReassignmentsRequest) -> AlterPartitionReassignmentsResponse {
     if request.topics.is_empty() {
         // Kafka also sends an empty message here, not null.
         return AlterPartitionReassignmentsResponse::default();
