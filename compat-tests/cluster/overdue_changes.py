@@ -73,9 +73,11 @@ def is_stopped(node: Node) -> bool:
 @contextlib.contextmanager
 def standing_still(node: Node) -> Iterator[None]:
     pause(node)
-    until("all its threads stand still", lambda: is_stopped(node))
-    yield
-    resume(node)
+    try:
+        until("all its threads stand still", lambda: is_stopped(node))
+        yield
+    finally:
+        resume(node)
     # Nothing shows that a request is dropped.
     time.sleep(1)
 
@@ -258,6 +260,80 @@ def test_offsets_that_wait_for_their_verification_are_dropped_when_their_produce
         assert end(of_transactions, producer) == 0
         until("it is complete", lambda: "CompleteCommit" in tool("transactions", "list", node=of_groups))
         assert committed(of_groups) == (0, -1)
+
+
+def share_reset(*offsets: int) -> dict[str, Any]:
+    partitions = [{"PartitionIndex": 0, "StartOffset": offset} for offset in offsets]
+    return {"GroupId": "workers", "Topics": [{"TopicName": "records", "Partitions": partitions}]}
+
+
+def share_position(node: Node) -> int | None:
+    """None while a coordinator loads."""
+    [group] = ask(node, "DescribeShareGroupOffsets", 0, {"Groups": [{"GroupId": "workers", "Topics": None}]})["Groups"]
+    found = [partition for topic in group["Topics"] for partition in topic["Partitions"] if partition["ErrorCode"] == 0]
+    return int(found[0]["StartOffset"]) if found else None
+
+
+@contextlib.contextmanager
+def share_group_at(offset: int) -> Iterator[tuple[Node, Node]]:
+    """The group's coordinator, and its share coordinator."""
+    one_replica = {"offsets.topic.replication.factor": 1, "share.coordinator.state.topic.replication.factor": 1}
+    with Cluster(voters=1, outside=1, settings=LONG_SESSIONS | one_replica) as cluster:
+        of_groups, of_states = cluster.nodes.values()
+        for topic, replica in (("records", "1"), ("__consumer_offsets", "1"), ("__share_group_state", "2")):
+            create(of_groups, topic, replica, "--config", "min.insync.replicas=1")
+        until("the groups are loaded", lambda: committed(of_groups) == (0, -1))
+
+        def has_position() -> bool:
+            # Of two offsets for a partition, the last one counts.
+            ask(of_groups, "AlterShareGroupOffsets", 0, share_reset(offset + 1, offset))
+            return share_position(of_groups) is not None
+
+        until("the group has a position", has_position)
+        assert share_position(of_groups) == offset
+        yield of_groups, of_states
+
+
+def test_an_overdue_reset_of_a_share_group_stops_when_its_client_leaves() -> None:
+    with share_group_at(7) as (of_groups, of_states):
+        with standing_still(of_states):
+            give_up(of_groups, "AlterShareGroupOffsets", 0, share_reset(500))
+        assert share_position(of_groups) == 7
+
+
+def test_an_overdue_reset_of_a_share_group_whose_coordinator_is_killed_leaves_a_position() -> None:
+    """A group without a state would get the whole partition again."""
+    with share_group_at(7) as (of_groups, of_states):
+        with contextlib.closing(Connection(of_groups.bootstrap)) as connection, standing_still(of_states):
+            connection.send("AlterShareGroupOffsets", 0, share_reset(-1))
+            # Nothing shows that the request has begun.
+            time.sleep(0.3)
+            of_groups.kill()
+
+        of_groups.start()
+        until("it is ready", of_groups.is_ready)
+        until("the groups are loaded", lambda: share_position(of_groups) is not None)
+        member = {"GroupId": "workers", "MemberId": "AAAAAAAAAAAAAAAAAAAAAQ"}
+        assert ask(of_groups, "ShareGroupHeartbeat", 1, member | {"MemberEpoch": 0, "SubscribedTopicNames": ["records"]})["ErrorCode"] == 0
+        until("the group has a position", lambda: share_position(of_groups) not in (None, -1))
+        assert share_position(of_groups) == 7
+
+        ask(of_groups, "ShareGroupHeartbeat", 1, member | {"MemberEpoch": -1})
+        ask(of_groups, "AlterShareGroupOffsets", 0, share_reset(-1))
+        assert share_position(of_groups) == -1
+
+
+def test_a_paused_share_coordinator_drops_the_overdue_requests_of_a_broker_that_has_given_up() -> None:
+    with share_group_at(7) as (of_groups, of_states):
+        topic_id = ask(of_groups, "Metadata", 12, {"Topics": [{"Name": "records"}]})["Topics"][0]["TopicId"]
+        parts = {"InitializeShareGroupState": {"Partition": 0, "StateEpoch": 100, "StartOffset": 500}, "DeleteShareGroupState": {"Partition": 0}}
+        for api, part in parts.items():
+            connection = Connection(of_states.bootstrap)
+            connection.send("ApiVersions", 0, {})
+            connection.receive("ApiVersions", 0)
+            with standing_still(of_states), contextlib.closing(connection):
+                connection.send(api, 0, {"GroupId": "workers", "Topics": [{"TopicId": topic_id, "Partitions": [part]}]})
+            assert share_position(of_groups) == 7, f"{api} was carried out"
 
 
 def test_the_console_drops_the_overdue_deletion_of_a_user_who_has_left() -> None:

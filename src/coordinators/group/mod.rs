@@ -509,9 +509,11 @@ impl GroupCoordinator {
         &self,
         group_id: &str,
         offsets: Vec<(Uuid, i32, i64)>,
+        found_epoch: i32,
     ) -> Result<Vec<Beginning>, GroupError> {
         let group: Arc<str> = group_id.into();
-        self.write(group_id, move |shard, effects| shard.share_set_offsets(&group, &offsets, effects)).await
+        self.write(group_id, move |shard, effects| shard.share_set_offsets(&group, &offsets, found_epoch, effects))
+            .await
     }
 
     /// # Errors

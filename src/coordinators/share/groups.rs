@@ -1,11 +1,12 @@
 //! Share groups as a whole. The group coordinator has their members, and the share coordinator has their positions.
 
 use kafka_protocol::ResponseError;
+use std::collections::HashMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
 use super::leader::ShareLeaders;
-use super::persister::Persister;
+use super::persister::{Persister, after_step};
 use super::state::{NO_STATE_EPOCH, START_AFTER_LOSS};
 use super::{Progress, SharePartitionId};
 use crate::group::GroupCoordinator;
@@ -38,9 +39,7 @@ impl ShareGroups {
         let beginnings = std::mem::take(&mut reply.beginnings);
         if !beginnings.is_empty() {
             let (this, group_id) = (Arc::clone(self), group_id.to_owned());
-            tokio::spawn(async move {
-                this.begin(&group_id, beginnings).await;
-            });
+            tokio::spawn(async move { this.begin(&group_id, beginnings).await });
         }
 
         let to_check = std::mem::take(&mut reply.to_check);
@@ -69,11 +68,21 @@ impl ShareGroups {
         }
     }
 
-    /// Creates states of partitions, and tells the group. Returns one result per partition.
-    async fn begin(&self, group_id: &str, beginnings: Vec<Beginning>) -> Vec<Result<(), ResponseError>> {
+    /// Creates states of partitions, and tells the group.
+    async fn begin(&self, group_id: &str, beginnings: Vec<Beginning>) {
         let asked =
             beginnings.iter().map(|beginning| (beginning.id.clone(), (beginning.state_epoch, beginning.start_offset)));
-        let mut results = self.states.initialize(asked.collect()).await;
+        let results = self.states.initialize(asked.collect()).await;
+        self.tell_group(group_id, &beginnings, results).await;
+    }
+
+    /// Tells the group which partitions have begun. Returns one result per partition.
+    async fn tell_group(
+        &self,
+        group_id: &str,
+        beginnings: &[Beginning],
+        mut results: Vec<Result<(), ResponseError>>,
+    ) -> Vec<Result<(), ResponseError>> {
         for succeeded in [false, true] {
             let of_these = beginnings.iter().zip(&results).filter(|(_, result)| result.is_ok() == succeeded);
             let partitions: Vec<(Uuid, i32)> =
@@ -119,7 +128,8 @@ impl ShareGroups {
         Ok(ids.into_iter().zip(progress).collect())
     }
 
-    /// Sets the offsets of a group without members. Returns one result per partition.
+    /// Sets the offsets of a group without members. Returns one result per partition. If it is interrupted, each
+    /// partition has its old position or the new one. [`NOT_BEGUN`] asks for `share.auto.offset.reset`.
     ///
     /// # Errors
     /// `NonEmptyGroup`, `GroupIdNotFound`, and those of the coordinators.
@@ -128,14 +138,19 @@ impl ShareGroups {
         group_id: &str,
         offsets: Vec<(Uuid, i32, i64)>,
     ) -> Result<Vec<Result<(), ResponseError>>, GroupError> {
-        let beginnings = self.groups.share_set_offsets(group_id, offsets).await?;
+        let offsets = with_last_offsets(offsets);
+        let name: Arc<str> = group_id.into();
+        let id = |&(topic_id, partition, _): &_| SharePartitionId { group_id: name.clone(), topic_id, partition };
 
-        // Here a person asks for `share.auto.offset.reset`, so the position must go.
-        let unset = beginnings.iter().filter(|beginning| beginning.start_offset == NOT_BEGUN);
-        let unset = unset.map(|beginning| beginning.id.clone()).collect();
-        self.states.delete(unset).await.into_iter().collect::<Result<(), _>>()?;
+        // This comes before the group agrees. Afterwards, it could find the states of a new group with the same name.
+        let versions = self.states.versions(offsets.iter().map(id).collect()).await;
+        let (offsets, found): (Vec<_>, Vec<_>) =
+            offsets.into_iter().zip(&versions).filter_map(|(offset, version)| Some((offset, version.ok()?))).unzip();
+        let found_epoch = found.iter().map(|version| version.state_epoch).max().unwrap_or(NO_STATE_EPOCH);
 
-        Ok(self.begin(group_id, beginnings).await)
+        let beginnings = self.groups.share_set_offsets(group_id, offsets, found_epoch).await?;
+        let results = self.states.reset(&beginnings, &found).await;
+        Ok(after_step(&versions, self.tell_group(group_id, &beginnings, results).await))
     }
 
     /// Removes a group without members from topics, or from all (`None`).
@@ -166,4 +181,13 @@ impl ShareGroups {
         results.extend(self.groups.delete_groups(stateless).await);
         results
     }
+}
+
+/// If a request names a partition twice, its last offset counts.
+fn with_last_offsets(mut offsets: Vec<(Uuid, i32, i64)>) -> Vec<(Uuid, i32, i64)> {
+    let mut last = HashMap::new();
+    for (topic_id, partition, offset) in offsets.iter_mut().rev() {
+        *offset = *last.entry((*topic_id, *partition)).or_insert(*offset);
+    }
+    offsets
 }

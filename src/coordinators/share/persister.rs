@@ -8,8 +8,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::questions::Question;
-use super::state::{ANY_CREATION, StateBatch};
+use super::state::{ANY_CREATION, NO_STATE_EPOCH, NOT_CREATED, StateBatch};
 use super::{Progress, ShareCoordinator, SharePartitionId, Write};
+use crate::group::share::topics::Beginning;
 use crate::peers::brokers::Brokers;
 use crate::protocol::share_state::{
     DeletePart, DeleteShareGroupStateRequest, InitializePart, InitializeShareGroupStateRequest, ReadPart,
@@ -36,6 +37,13 @@ pub struct Stored {
     pub batches: Vec<StateBatch>,
 }
 
+/// Tells a state from its successors.
+#[derive(Clone, Copy, Debug)]
+pub struct StateVersion {
+    pub created_ms: i64,
+    pub state_epoch: i32,
+}
+
 pub struct Persister {
     pub coordinator: Arc<ShareCoordinator>,
     /// `None`: this broker coordinates everything. For tests.
@@ -54,6 +62,48 @@ impl Persister {
         let results = self
             .ask::<InitializeShareGroupStateRequest>(beginnings.into_iter().map(part).collect(), self.patience)
             .await;
+        results.into_iter().map(|result| result.map(drop)).collect()
+    }
+
+    /// Tells the present states of these partitions from later ones, for [`Self::reset`].
+    pub async fn versions(&self, ids: Vec<SharePartitionId>) -> Vec<Result<StateVersion, ResponseError>> {
+        let progress = self.progress(ids.clone()).await;
+        let part = |(id, progress): (SharePartitionId, Result<Progress, _>)| {
+            // A read with a higher epoch would fence the partition's leader.
+            let leader_epoch = match progress {
+                Err(ResponseError::UnknownTopicOrPartition) => 0,
+                progress => progress?.leader_epoch,
+            };
+            let part = ReadPart { partition: id.partition, leader_epoch };
+            Ok((id, part))
+        };
+        let parts: Vec<Result<_, ResponseError>> = ids.into_iter().zip(progress).map(part).collect();
+        let asked = parts.iter().flatten().cloned().collect();
+        let states = self.ask::<ReadShareGroupStateRequest>(asked, self.patience).await;
+
+        let version = |state: Result<ResultOf<ReadShareGroupStateRequest>, _>| match state {
+            Ok(state) => Ok(StateVersion { created_ms: state.created_ms, state_epoch: state.state_epoch }),
+            // There is no state, perhaps because the coordinator has not heard of the partition yet.
+            Err(ResponseError::InvalidRequest | ResponseError::UnknownTopicOrPartition) => {
+                Ok(StateVersion { created_ms: NOT_CREATED, state_epoch: NO_STATE_EPOCH })
+            }
+            // A new leader has read it in between. Clients try again after this error.
+            Err(ResponseError::FencedLeaderEpoch) => Err(ResponseError::CoordinatorLoadInProgress),
+            Err(error) => Err(error),
+        };
+        after_step(&parts, states.into_iter().map(version))
+    }
+
+    /// Sets or unsets the start of each partition in one write. `FencedStateEpoch` is the result if another state has
+    /// taken the place of the one that [`Self::versions`] has found.
+    pub async fn reset(&self, beginnings: &[Beginning], found: &[StateVersion]) -> Vec<Result<(), ResponseError>> {
+        let part = |(beginning, &StateVersion { created_ms, .. }): (&Beginning, &StateVersion)| {
+            let Beginning { id, state_epoch, start_offset } = beginning.clone();
+            let part = InitializePart { partition: id.partition, state_epoch, start_offset, created_ms };
+            (id, part)
+        };
+        let parts = beginnings.iter().zip(found).map(part).collect();
+        let results = self.ask::<InitializeShareGroupStateRequest>(parts, self.patience).await;
         results.into_iter().map(|result| result.map(drop)).collect()
     }
 
@@ -212,15 +262,17 @@ impl Persister {
         let group_id = parts.first().map_or("", |(id, _)| &*id.group_id);
         let request = Q::new(group_id, parts.iter().map(|(id, part)| (id.topic_id, part.clone())));
         let elsewhere = self.brokers.as_ref().filter(|brokers| brokers.own_id != broker);
-        let response = match elsewhere {
-            None => self.coordinator.answer(request).await,
-            Some(brokers) => match brokers.send(broker, &request).await {
-                Ok(response) => response,
-                Err(error) => {
-                    tracing::debug!(broker, %error, "cannot ask a share coordinator");
-                    return vec![Err(ResponseError::CoordinatorNotAvailable); parts.len()];
-                }
-            },
+        let sent = match elsewhere {
+            None => Ok(self.coordinator.answer(request).await),
+            Some(brokers) if Q::NEEDS_SENDER => brokers.send_alone(broker, &request).await,
+            Some(brokers) => brokers.send(broker, &request).await,
+        };
+        let response = match sent {
+            Ok(response) => response,
+            Err(error) => {
+                tracing::debug!(broker, %error, "cannot ask a share coordinator");
+                return vec![Err(ResponseError::CoordinatorNotAvailable); parts.len()];
+            }
         };
         let answer = |id: &SharePartitionId| {
             let topic = response.results().iter().filter(|topic| topic.topic_id == id.topic_id);
@@ -232,6 +284,19 @@ impl Persister {
         };
         parts.iter().map(result).collect()
     }
+}
+
+/// The results of two steps. `later` has one for each partition whose `earlier` step has succeeded.
+pub(super) fn after_step<T, U>(
+    earlier: &[Result<T, ResponseError>],
+    later: impl IntoIterator<Item = Result<U, ResponseError>>,
+) -> Vec<Result<U, ResponseError>> {
+    let mut later = later.into_iter();
+    let result = |earlier: &Result<T, ResponseError>| match earlier {
+        Ok(_) => later.next().unwrap_or(Err(ResponseError::UnknownServerError)),
+        Err(error) => Err(*error),
+    };
+    earlier.iter().map(result).collect()
 }
 
 /// Errors while a coordinator moves or loads, or while its metadata is behind.

@@ -20,6 +20,9 @@ pub trait Question: StateRequest {
     /// Whether it may be about a partition of which the coordinator has not heard yet.
     const MAY_BE_EARLY: bool = false;
 
+    /// Whether it must not arrive after its sender has given up. It gets a connection of its own, which ends then.
+    const NEEDS_SENDER: bool = false;
+
     /// Decides about one partition.
     fn decide(
         shard: &mut ShareShard,
@@ -35,6 +38,7 @@ fn done(id: &SharePartitionId) -> Outcome {
 
 impl Question for InitializeShareGroupStateRequest {
     const MAY_BE_EARLY: bool = true;
+    const NEEDS_SENDER: bool = true;
 
     fn decide(
         shard: &mut ShareShard,
@@ -42,8 +46,7 @@ impl Question for InitializeShareGroupStateRequest {
         part: &Self::Part,
         effects: &mut ShareEffects,
     ) -> Decided<Self> {
-        shard.check_creation(id, part.created_ms)?;
-        shard.initialize(id, part.state_epoch, part.start_offset, effects)?;
+        shard.initialize(id, part.state_epoch, part.start_offset, part.created_ms, effects)?;
         Ok(done(id))
     }
 }
@@ -90,6 +93,8 @@ impl Question for WriteShareGroupStateRequest {
 }
 
 impl Question for DeleteShareGroupStateRequest {
+    const NEEDS_SENDER: bool = true;
+
     fn decide(
         shard: &mut ShareShard,
         id: &SharePartitionId,

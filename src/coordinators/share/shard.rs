@@ -4,7 +4,9 @@ use kafka_protocol::ResponseError;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::state::{ANY_CREATION, NO_STATE_EPOCH, START_AFTER_LOSS, ShareState, UNKNOWN, Update, combined};
+use super::state::{
+    ANY_CREATION, NO_STATE_EPOCH, NOT_CREATED, START_AFTER_LOSS, ShareState, UNKNOWN, Update, combined,
+};
 use super::{Progress, SharePartitionId, Surroundings, Write, lost_tails, records};
 use crate::cluster::MetadataImage;
 use crate::cluster::metadata::lost_tails::LostTail;
@@ -65,11 +67,8 @@ impl ShareShard {
     }
 
     /// Refuses a request that is about a deleted state. Its offsets could make a new group skip records.
-    ///
-    /// # Errors
-    /// `FencedStateEpoch`.
-    pub fn check_creation(&self, id: &SharePartitionId, created_ms: i64) -> Result<(), ResponseError> {
-        let is_same = self.kept.get(id).is_some_and(|kept| kept.state.created_ms == created_ms);
+    fn check_creation(&self, id: &SharePartitionId, created_ms: i64) -> Result<(), ResponseError> {
+        let is_same = self.kept.get(id).map_or(NOT_CREATED, |kept| kept.state.created_ms) == created_ms;
         if is_same || created_ms == ANY_CREATION { Ok(()) } else { Err(ResponseError::FencedStateEpoch) }
     }
 
@@ -82,20 +81,30 @@ impl ShareShard {
         effects.follow_up(Before(id.clone(), before));
     }
 
-    /// Creates the state of a partition, or sets another offset. [`NOT_BEGUN`] leaves an existing state as it is.
+    /// Creates the state of a partition, or sets another offset. [`NOT_BEGUN`] replaces an existing state only if
+    /// `created_ms` names it.
     ///
     /// # Errors
-    /// `FencedStateEpoch` if there is a newer state, `UnknownTopicOrPartition`.
+    /// `FencedStateEpoch` if there is a newer state or another one than `created_ms` says, `UnknownTopicOrPartition`.
     pub fn initialize(
         &mut self,
         id: &SharePartitionId,
         state_epoch: i32,
         start: i64,
+        created_ms: i64,
         effects: &mut ShareEffects,
     ) -> Result<(), ResponseError> {
         let previous = self.kept.get(id).map(|kept| &kept.state);
+        let has_same_epoch = previous.is_some_and(|previous| previous.state_epoch == state_epoch);
+        let has_same_start = previous.is_some_and(|previous| previous.start_offset == start);
+        // The request has created this state itself, and its answer was lost.
+        if created_ms == NOT_CREATED && has_same_epoch && has_same_start {
+            return self.check_partition(id);
+        }
+        self.check_creation(id, created_ms)?;
+
         // The group coordinator repeats its request, or has lost its record of this state.
-        if start == NOT_BEGUN && previous.is_some() {
+        if start == NOT_BEGUN && previous.is_some() && (created_ms == ANY_CREATION || has_same_epoch) {
             return self.check_partition(id);
         }
         if previous.is_some_and(|previous| previous.state_epoch > state_epoch) {

@@ -51,6 +51,9 @@ pub const UNKNOWN: i32 = -1;
 /// For [`ShareState::created_ms`] in a request. Nodes of 0.2.0 send none.
 pub const ANY_CREATION: i64 = 0;
 
+/// For [`ShareState::created_ms`] in a request whose sender has found no state.
+pub const NOT_CREATED: i64 = -1;
+
 /// The state epoch of a state that is missing, or that replaces a lost one. It is below the epochs of all groups.
 pub const NO_STATE_EPOCH: i32 = 0;
 

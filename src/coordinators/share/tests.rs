@@ -4,12 +4,14 @@ use bytes::Bytes;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
+use super::persister::StateVersion;
 use super::persister::{PATIENCE, Persister};
 use super::records::{Loaded, read, removed, snapshot, update};
 use super::state::{Fate, ShareState, UNKNOWN, Update};
 use super::*;
 use crate::coordinator::log::AppendError;
 use crate::coordinator::memory_log::{Fault, MemoryLog};
+use crate::group::share::topics::Beginning;
 use crate::types::share_partition::NOT_BEGUN;
 use crate::types::time::SystemClock;
 
@@ -93,6 +95,14 @@ impl World {
 
     async fn initialize(&self, partition: i32, state_epoch: i32, start_offset: i64) -> Result<(), ResponseError> {
         self.states.initialize(vec![(id(partition), (state_epoch, start_offset))]).await.remove(0)
+    }
+
+    async fn version(&self) -> StateVersion {
+        self.states.versions(vec![id(0)]).await[0].unwrap()
+    }
+
+    async fn reset(&self, version: StateVersion, state_epoch: i32, start_offset: i64) -> Result<(), ResponseError> {
+        self.states.reset(&[Beginning { id: id(0), state_epoch, start_offset }], &[version]).await.remove(0)
     }
 
     async fn delete(&self) -> Result<(), ResponseError> {
@@ -265,6 +275,55 @@ async fn a_request_about_a_deleted_state_does_not_move_its_successor() {
     assert_eq!(world.states.write(id(0), write(500)).await, Err(ResponseError::FencedStateEpoch));
     assert_eq!(world.states.move_back(id(0), &old, 400).await, Err(ResponseError::FencedStateEpoch));
     assert_eq!(world.progress().await.unwrap().start_offset, 3);
+}
+
+#[tokio::test]
+async fn a_late_reset_does_not_move_a_new_group_of_the_same_name() {
+    let world = World::new(500).await;
+    let without_state = world.version().await;
+    world.initialize(0, 1, 0).await.unwrap();
+    let with_state = world.version().await;
+
+    world.delete().await.unwrap();
+    assert_eq!(world.reset(with_state, 2, 500).await, Err(ResponseError::FencedStateEpoch));
+
+    tokio::time::sleep(Duration::from_millis(2)).await;
+    world.initialize(0, 1, 3).await.unwrap();
+    for version in [without_state, with_state] {
+        for (state_epoch, start_offset) in [(1, 500), (2, 500), (2, NOT_BEGUN)] {
+            assert_eq!(world.reset(version, state_epoch, start_offset).await, Err(ResponseError::FencedStateEpoch));
+        }
+    }
+    assert_eq!(world.progress().await.unwrap().start_offset, 3);
+}
+
+#[tokio::test]
+async fn a_reset_that_has_created_the_state_can_be_repeated() {
+    let world = World::new(500).await;
+    let version = world.version().await;
+    for _ in 0..2 {
+        world.reset(version, 1, 7).await.unwrap();
+        assert_eq!(world.progress().await.unwrap().start_offset, 7);
+    }
+}
+
+#[tokio::test]
+async fn a_reset_unsets_a_position_in_one_write_and_only_once() {
+    let mut world = World::new(500).await;
+    world.initialize(0, 0, 7).await.unwrap();
+    world.states.read(id(0), 4).await.unwrap();
+    let batches = world.log.batches(0).len();
+
+    let version = world.version().await;
+    world.reset(version, 1, NOT_BEGUN).await.unwrap();
+    assert_eq!(world.log.batches(0).len(), batches + 1);
+    world.lead().await;
+    assert_eq!(world.states.read(id(0), 4).await.unwrap().start_offset, NOT_BEGUN);
+
+    // A member has begun. After a second reset, the group would skip to the end again.
+    world.write(20, 0, Vec::new()).await.unwrap();
+    world.reset(version, 1, NOT_BEGUN).await.unwrap();
+    assert_eq!(world.progress().await.unwrap().start_offset, 20);
 }
 
 #[tokio::test]

@@ -73,6 +73,8 @@ const fn needs_client(key: ApiKey) -> bool {
             | ApiKey::OffsetDelete
             | ApiKey::AlterShareGroupOffsets
             | ApiKey::DeleteShareGroupOffsets
+            | ApiKey::InitializeShareGroupState
+            | ApiKey::DeleteShareGroupState
             // It carries the calls, with the changes of the console and the registry.
             | ApiKey::DescribeCluster
     )

@@ -110,12 +110,13 @@ impl GroupShard {
         &mut self,
         group_id: &Arc<str>,
         offsets: &[(Uuid, i32, i64)],
+        found_epoch: i32,
         effects: &mut GroupEffects,
     ) -> Result<Vec<Beginning>, GroupError> {
         self.ensure_share_group(group_id, effects);
         self.decide_on::<ShareGroup, _>(group_id, effects, |draft, around| {
             draft.check_empty()?;
-            Ok(draft.begin_at(offsets, around))
+            Ok(draft.begin_at(offsets, found_epoch, around))
         })
     }
 

@@ -202,11 +202,21 @@ fn a_deleted_topic_costs_one_epoch() {
 fn a_deletion_covers_the_state_that_a_failed_reset_may_still_create() {
     let mut bench = Bench::new(&[("t", 1)]);
     let (topic_id, image) = (bench.topics.id("t"), bench.topics.image.clone());
-    let beginnings = bench.decide(|draft, around| Ok(draft.begin_at(&[(topic_id, 0, 7)], around))).unwrap();
+    let beginnings = bench.decide(|draft, around| Ok(draft.begin_at(&[(topic_id, 0, 7)], 0, around))).unwrap();
     bench.answered(&beginnings, false);
 
     let ends = bench.decide(|draft, _| Ok(draft.end_topics(&image, None))).unwrap();
     assert_eq!(ends, [beginnings[0].id.clone()]);
+}
+
+#[test]
+fn each_reset_has_a_higher_epoch_than_a_state_that_has_outlived_its_group() {
+    let mut bench = Bench::new(&[("t", 1)]);
+    let topic_id = bench.topics.id("t");
+    for state_epoch in [10, 11] {
+        let beginnings = bench.decide(|draft, around| Ok(draft.begin_at(&[(topic_id, 0, 7)], 9, around))).unwrap();
+        assert_eq!(beginnings[0].state_epoch, state_epoch);
+    }
 }
 
 #[test]
@@ -215,7 +225,7 @@ fn administrators_change_only_groups_without_members() {
     let topic_id = bench.topics.id("t");
     let set = |draft: &mut ShareDraft<'_>, around: &mut Surroundings<'_>| {
         draft.check_empty()?;
-        Ok(draft.begin_at(&[(topic_id, 0, 7)], around))
+        Ok(draft.begin_at(&[(topic_id, 0, 7)], 0, around))
     };
     let beginnings = bench.decide(set).unwrap();
     assert_eq!((beginnings[0].start_offset, beginnings[0].state_epoch), (7, bench.group.epoch()));
@@ -245,6 +255,6 @@ fn administrators_change_only_groups_without_members() {
 fn a_member_that_joins_at_once_gets_the_offset_of_the_administrator() {
     let mut bench = Bench::new(&[("t", 1)]);
     let topic_id = bench.topics.id("t");
-    bench.decide(|draft, around| Ok(draft.begin_at(&[(topic_id, 0, 7)], around))).unwrap();
+    bench.decide(|draft, around| Ok(draft.begin_at(&[(topic_id, 0, 7)], 0, around))).unwrap();
     assert_eq!(starts(&bench.beat("a", 0, Some(&["t"])).unwrap()), [(0, 7)]);
 }

@@ -169,8 +169,13 @@ impl ShareDraft<'_> {
     }
 
     /// An administrator sets the group's offsets. The group has no members. Its epoch increases, so that old states
-    /// are invalid.
-    pub fn begin_at(&mut self, offsets: &[(Uuid, i32, i64)], around: &mut Surroundings<'_>) -> Vec<Beginning> {
+    /// are invalid. `found_epoch` is the highest of theirs: a group that has lost its records has a lower one.
+    pub fn begin_at(
+        &mut self,
+        offsets: &[(Uuid, i32, i64)],
+        found_epoch: i32,
+        around: &mut Surroundings<'_>,
+    ) -> Vec<Beginning> {
         let mut topics = ShareTopics::clone(&self.topics);
         let image = &around.topics.image;
         for (topic, partition) in
@@ -180,7 +185,7 @@ impl ShareDraft<'_> {
             ShareTopics::add(&mut topics.beginning, topic.id, &topic.name, partition);
             topics.ending.remove(&topic.id);
         }
-        let (epoch, metadata_hash) = (self.epoch().saturating_add(1), self.metadata_hash);
+        let (epoch, metadata_hash) = (self.epoch().max(found_epoch).saturating_add(1), self.metadata_hash);
         self.make(ShareChange::Group { epoch, metadata_hash });
         self.make(ShareChange::Topics(Arc::new(topics)));
         // A member that joins meanwhile must not replace them with the default.

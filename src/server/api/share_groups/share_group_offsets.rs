@@ -178,7 +178,7 @@ pub async fn alter(
     context: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
-    altered(broker, &Access::of(broker, context), request).await.unwrap_or_else(|error| {
+    altered(broker, context, request).await.unwrap_or_else(|error| {
         let code = error.code.code();
         AlterShareGroupOffsetsResponse::default().with_error_code(code).with_error_message(message(error))
     })
@@ -186,9 +186,10 @@ pub async fn alter(
 
 async fn altered(
     broker: &Arc<Broker>,
-    access: &Access<'_>,
+    context: &RequestContext,
     request: AlterShareGroupOffsetsRequest,
 ) -> Result<AlterShareGroupOffsetsResponse, GroupError> {
+    let access = &Access::of(broker, context);
     let allowed = access.check(Operation::Read, Resource::Group(&request.group_id));
     check(broker, allowed.map_err(explained), &request.group_id)?;
     let image = broker.cluster.image();
@@ -213,7 +214,8 @@ async fn altered(
         });
         offsets.extend(there);
     }
-    let mut results = broker.share_groups.set_offsets(&request.group_id, offsets).await?.into_iter();
+    let setting = broker.share_groups.set_offsets(&request.group_id, offsets);
+    let mut results = context.while_client_stays(setting).await??.into_iter();
     let mut responses = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let partitions = topic.partitions.iter().map(|partition| {
