@@ -41,6 +41,8 @@ class Relay(socketserver.ThreadingTCPServer):
         # By API key: the next answer is lost, and this happens before the client notices.
         self.lose_next: dict[int, Callable[[], object]] = {}
         self.lose_all: set[int] = set()
+        # By API key: this happens before the next request reaches the node.
+        self.delay_next: dict[int, Callable[[], object]] = {}
         self.deletes_by_id = True
 
     def passed_on(self, key: int, answer: bytes) -> bytes:
@@ -61,8 +63,10 @@ class Relayed(socketserver.BaseRequestHandler):
         with contextlib.suppress(OSError), socket.create_connection((self.server.node.host, self.server.node.port)) as broker:
             while True:
                 request = read_frame(self.request)
-                broker.sendall(request)
                 key = int.from_bytes(request[4:6], "big")
+                if meanwhile := self.server.delay_next.pop(key, None):
+                    meanwhile()
+                broker.sendall(request)
                 self.request.sendall(self.server.passed_on(key, read_frame(broker)))
 
 
@@ -162,3 +166,16 @@ def test_repeated_delete_records_spares_a_new_topic_of_the_same_name() -> None:
         said = delete_records(node, 1)
         assert start_offset(node) == 0, "the repeat has deleted the new topic's record"
         assert "deleted and created again" in said, said
+
+
+def test_delayed_delete_records_spares_a_new_topic_of_the_same_name() -> None:
+    with relayed_node() as (node, relay):
+
+        def replace() -> None:
+            delete_topic(node)
+            create(node)
+
+        relay.delay_next[DELETE_RECORDS] = replace
+        said = delete_records(node, 1)
+        assert start_offset(node) == 0, "it has deleted the new topic's record"
+        assert "InconsistentTopicId" in said, said

@@ -5,6 +5,7 @@ import http.client
 import pathlib
 import select
 import time
+import uuid
 from collections.abc import Iterator
 from typing import Any
 
@@ -23,6 +24,8 @@ GROUP, TRANSACTION = 0, 1
 SET = 0
 DELETE = 1
 DYNAMIC_TOPIC_CONFIG = 1
+TOPIC_ID_TAG = 20_041
+INCONSISTENT_TOPIC_ID = 103
 
 
 def retention_change(topic: str, value: str | None) -> dict[str, Any]:
@@ -197,6 +200,32 @@ def test_an_overdue_change_that_waits_for_a_drain_is_dropped_when_its_client_lea
                 for node in (controller, other):
                     give_up(node, api, 0, request)
             assert first_partition(controller)["LeaderId"] == 3, f"{api} was carried out"
+
+
+def test_an_overdue_change_with_a_topic_id_spares_a_new_topic_of_the_same_name() -> None:
+    with Cluster(voters=1, outside=1) as cluster:
+        controller, node = cluster.nodes.values()
+
+        def create_records() -> bytes:
+            create(controller, "records", "1")
+            return uuid.UUID(ask(controller, "Metadata", 12, {"Topics": [{"Name": "records"}]})["Topics"][0]["TopicId"]).bytes
+
+        def errors_of_changes(topic_id: bytes) -> list[int]:
+            configuring, moving = retention_change("records", "123456789"), reassignment([2])
+            configuring["Resources"][0][TOPIC_ID_TAG] = topic_id
+            moving["Topics"][0][TOPIC_ID_TAG] = topic_id
+            configured = ask(node, *ALTER, configuring)
+            moved = ask(node, "AlterPartitionReassignments", 0, moving)
+            return [error_of(configured), moved["Responses"][0]["Partitions"][0]["ErrorCode"]]
+
+        old_id = create_records()
+        tool("topics", "--delete", "--topic", "records", node=controller)
+        new_id = create_records()
+
+        assert errors_of_changes(old_id) == [INCONSISTENT_TOPIC_ID] * 2
+        assert retention(controller, "records") is None
+        assert first_partition(controller)["ReplicaNodes"] == [1]
+        assert errors_of_changes(new_id) == [0, 0]
 
 
 def offset_commit(producer: dict[str, Any], offset: int) -> dict[str, Any]:

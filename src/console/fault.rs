@@ -41,9 +41,12 @@ pub fn check(code: i16, message: Option<&str>) -> Result<(), Fault> {
     let kind = match error.code {
         TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed => FaultKind::Forbidden,
         UnknownTopicOrPartition | UnknownTopicId | GroupIdNotFound | ResourceNotFound => FaultKind::NotFound,
-        TopicAlreadyExists | NonEmptyGroup | GroupSubscribedToTopic | UnknownMemberId | SecurityDisabled => {
-            FaultKind::Conflict
-        }
+        TopicAlreadyExists
+        | NonEmptyGroup
+        | GroupSubscribedToTopic
+        | UnknownMemberId
+        | SecurityDisabled
+        | InconsistentTopicId => FaultKind::Conflict,
         code if code.is_retriable() || code == UnknownServerError => FaultKind::Unavailable,
         _ => FaultKind::Invalid,
     };

@@ -51,12 +51,16 @@ class Encoder:
         self.version, self.flexible = version, flexible
 
     def struct(self, fields, values):
-        """`values`: field name -> value. Missing fields get their defaults. Fields that the version does not have are left out."""
+        """`values`: field name -> value. Missing fields get their defaults. Fields that the version does not have are left out.
+
+        A number in place of a name is a tag that the schema does not have, and its value is bytes.
+        """
         known = {f.name for f in fields}
-        unknown = set(values) - known
+        tagged = {tag: value for tag, value in values.items() if isinstance(tag, int)}
+        unknown = set(values) - known - set(tagged)
         if unknown:
             raise ValueError(f"no such fields: {sorted(unknown)}, there are {sorted(known)}")
-        out, tagged = [], {}
+        out = []
         for field in fields:
             if not within(self.version, field.versions):
                 continue

@@ -1,16 +1,26 @@
 //! Requests and responses of APIs that kafka-protocol does not have. They implement its traits, so the broker and the client use them like the others.
 
 use anyhow::Context;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::schema::{self, ApiKey};
 
 /// An empty tagged field of UnregisterBroker: refuse if the broker has a partition's last copy. Kafka ignores it.
 pub const KEEP_LAST_COPIES_TAG: i32 = 20_040;
+
+/// A tagged field of a topic in DeleteRecords, IncrementalAlterConfigs and AlterPartitionReassignments. It has the 16
+/// bytes of the topic's id: refuse if another topic has the name. Kafka and Ottla 0.2.0 ignore it.
+pub const TOPIC_ID_TAG: i32 = 20_041;
+
+/// The tagged fields of a topic, with [`TOPIC_ID_TAG`] if its id is known.
+pub fn topic_id_fields(id: Option<Uuid>) -> BTreeMap<i32, Bytes> {
+    id.map(|id| (TOPIC_ID_TAG, Bytes::copy_from_slice(id.as_bytes()))).into_iter().collect()
+}
 
 /// Implements the traits of kafka-protocol for the request and the response of an API.
 macro_rules! api {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use super::command::{Command, Piece};
-use super::topic_id::{TopicId, check_previewed};
+use super::topic_id::{TopicId, check_previewed, tagged_fields};
 use super::{Change, Plan};
 use crate::client::admin::text;
 use crate::configs::{self, Configured};
@@ -26,6 +26,9 @@ pub struct ConfigChange {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct AlterConfigs {
     of: Configured,
+    /// Older nodes neither send nor check it.
+    #[serde(default)]
+    topic_id: Option<TopicId>,
     configs: BTreeMap<String, Option<String>>,
     validate_only: bool,
 }
@@ -36,7 +39,10 @@ impl Task for AlterConfigs {
 
     async fn run(self, visit: Visit) -> Result<(), Fault> {
         let (code, _, name) = self.of.parts();
-        let mut resource = AlterConfigsResource::default().with_resource_type(code).with_resource_name(text(name));
+        let mut resource = AlterConfigsResource::default()
+            .with_resource_type(code)
+            .with_resource_name(text(name))
+            .with_unknown_tagged_fields(tagged_fields(self.topic_id));
         for (name, value) in self.configs {
             let config = AlterableConfig::default().with_config_operation(if value.is_some() { SET } else { DELETE });
             resource.configs.push(config.with_name(text(name)).with_value(value.map(text)));
@@ -57,7 +63,7 @@ pub async fn alter(
         return Err(FaultKind::Invalid.because("name at least one key"));
     }
     let ((_, kind, name), node) = (of.parts(), of.node(visit)?);
-    let task = AlterConfigs { of: of.clone(), configs: wanted.configs, validate_only: true };
+    let mut task = AlterConfigs { of: of.clone(), topic_id: None, configs: wanted.configs, validate_only: true };
     visit.ask(node, task.clone()).await?;
 
     // The trial above has checked the user's right.
@@ -67,6 +73,7 @@ pub async fn alter(
         let topic = topic.ok_or_else(|| FaultKind::NotFound.because(format!("there is no topic {name}")))?;
         check_previewed(&topic, previewed)?;
         change.bind_to(&topic);
+        task.topic_id = Some(TopicId::of(&topic));
     }
 
     let known = configs::describe(visit, of).await?.configs;

@@ -1,9 +1,12 @@
 //! Binds a preview to its topics. A topic that is deleted and created again has the same name, but another id.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use crate::cluster::Topic;
+use crate::protocol::messages::topic_id_fields;
 use crate::types::id::{uuid_from_text, uuid_text};
 use crate::{Fault, FaultKind, Visit};
 
@@ -24,6 +27,11 @@ impl TopicId {
             None => Err(FaultKind::NotFound.because(format!("there is no topic {name}"))),
         }
     }
+}
+
+/// For a topic in one of Kafka's requests, so that the node that carries it out checks the id.
+pub(super) fn tagged_fields(id: Option<TopicId>) -> BTreeMap<i32, Bytes> {
+    topic_id_fields(id.map(|id| id.0))
 }
 
 /// Refuses a topic that is not the one of the preview. A script that has made no preview names no id.

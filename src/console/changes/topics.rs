@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::command::Command;
-use super::topic_id::{TopicId, check_previewed};
+use super::topic_id::{TopicId, check_previewed, tagged_fields};
 use super::{Change, Plan};
 use crate::api::request::access::Resource;
 use crate::client::admin::{text, topic_name};
@@ -278,7 +278,9 @@ impl Task for DeleteRecords {
             id.check_has_name(&visit, &self.topic)?;
         }
 
-        let mut topic = DeleteRecordsTopic::default().with_name(topic_name(self.topic));
+        let mut topic = DeleteRecordsTopic::default()
+            .with_name(topic_name(self.topic))
+            .with_unknown_tagged_fields(tagged_fields(self.topic_id));
         for (partition, offset) in self.offsets {
             topic
                 .partitions
@@ -321,7 +323,9 @@ pub async fn move_partitions(
     let moves: BTreeMap<_, _> = wanted.moves.into_iter().map(|one| (one.partition, one.replicas)).collect();
     let mut change = Change::new(format!("Move {} of topic {name}", counted(moves.len(), "partition")));
     change.bind_to(&topic);
-    let mut moved = ReassignableTopic::default().with_name(topic_name(&name));
+    let mut moved = ReassignableTopic::default()
+        .with_name(topic_name(&name))
+        .with_unknown_tagged_fields(tagged_fields(Some(TopicId::of(&topic))));
     let (mut files, mut warnings) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
     for (partition, replicas) in moves {
         let now = topics::state(&topic, partition)?.replicas.to_vec();

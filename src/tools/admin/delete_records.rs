@@ -14,6 +14,7 @@ use crate::common::java::{self, HASH_MAP_BUCKETS, hash_map_order};
 use crate::common::json::{self, Json};
 use crate::common::topic_ids::{self, TopicIds};
 use crate::grammar::options::{Grammar, Kind, Opt, Parsed};
+use crate::protocol::messages::topic_id_fields;
 use crate::{Fault, Terminal, Tool, block_on};
 
 /// In place of an offset.
@@ -149,7 +150,8 @@ async fn with_ends(client: &Client, wanted: &[Before], done: &mut Done) -> Resul
     Ok(exact)
 }
 
-/// Sends one request. It can only name topics, so it leaves out those whose id is no longer the one in `ids`.
+/// Sends one request. Kafka goes only by the names in it, so this leaves out the topics whose id is no longer the one
+/// in `ids`. Ottla also checks the ids itself.
 async fn ask(
     client: &Client,
     leader: i32,
@@ -178,7 +180,10 @@ async fn ask(
     }
 
     let topics = topics.into_iter().map(|(topic, partitions)| {
-        DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(partitions)
+        DeleteRecordsTopic::default()
+            .with_name(topic_name(topic))
+            .with_partitions(partitions)
+            .with_unknown_tagged_fields(topic_id_fields(ids.get(topic).copied()))
     });
     let timeout_ms = i32::try_from(client.request_timeout().as_millis()).unwrap_or(i32::MAX);
     let request = DeleteRecordsRequest::default().with_topics(topics.collect()).with_timeout_ms(timeout_ms);

@@ -14,9 +14,10 @@ use crate::api::Broker;
 use crate::api::request::access::Access;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, error_in};
+use crate::api::request::meant_topics::MeantTopics;
 use crate::api::request::passed_on;
-use crate::cluster::decide::configs::{self, ConfigChange, ConfigChanges, ConfigOp};
-use crate::cluster::{ApiError, ConfigResource};
+use crate::cluster::decide::configs::{self, ConfigChange, ConfigChanges, ConfigOp, ConfigResults};
+use crate::cluster::{ApiError, ConfigResource, Decision, MetadataImage, ResourceKind};
 use crate::config::broker::broker_key;
 use crate::config::dynamic;
 use crate::config::key::{ConfigKey, Kind as ValueKind};
@@ -37,6 +38,8 @@ pub async fn handle(
         let answer = passed_on::by_leader(broker, context, &changes).await?;
         Some(answer.responses.into_iter().map(|one| error_in(one.error_code, one.error_message)).collect())
     };
+    let topics = request.resources.iter().filter(|resource| resource.resource_type == Kind::Topic.code());
+    let meant = MeantTopics::of(topics.map(|topic| (topic.resource_name.as_str(), &topic.unknown_tagged_fields)));
     let access = Access::of(broker, context);
     let errors = alter(
         broker,
@@ -45,7 +48,10 @@ pub async fn handle(
         alteration,
         (prepare, after),
         ask_leader,
-        move |image, rules, changes| configs::incremental_alter(image, rules, changes, validate_only),
+        move |image, rules, changes| match refusals(image, &meant, changes) {
+            Some(refusals) => Decision::unchanged(refusals),
+            None => configs::incremental_alter(image, rules, changes, validate_only),
+        },
     );
     let responses = request.resources.iter().zip(errors.await).map(|(resource, error)| {
         let (code, message) = code_and_message(error);
@@ -56,6 +62,17 @@ pub async fn handle(
             .with_error_message(message)
     });
     IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
+}
+
+/// Refuses all changes if one of them is for a topic that was replaced.
+fn refusals(
+    image: &MetadataImage,
+    meant: &MeantTopics,
+    changes: &[(ConfigResource, ConfigChanges)],
+) -> Option<ConfigResults> {
+    let mut topics = changes.iter().filter(|(resource, _)| resource.kind == ResourceKind::Topic);
+    let refusal = topics.find_map(|(topic, _)| meant.check(image, &topic.name).err())?;
+    Some(changes.iter().map(|(resource, _)| (resource.clone(), Err(refusal.clone()))).collect())
 }
 
 fn alteration(resource: &AlterConfigsResource) -> Alteration<'_> {
@@ -98,7 +115,7 @@ fn operation(code: i8) -> Result<ConfigOp, ApiError> {
 /// The complete dynamic configuration that the broker would have (`ConfigAdminManager.prepareIncrementalConfigs`).
 fn broker_configs(broker: &Broker, resource: &AlterConfigsResource) -> Result<BTreeMap<String, String>, ApiError> {
     let name = resource.resource_name.as_str();
-    let stored = ConfigResource::new(crate::cluster::ResourceKind::Broker, name);
+    let stored = ConfigResource::new(ResourceKind::Broker, name);
     let image = broker.cluster.image();
     let config = broker.config();
     let stored = image.configs(&stored);

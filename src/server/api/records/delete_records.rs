@@ -11,7 +11,9 @@ use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::deadline;
 use crate::api::request::error_code::ErrorCode;
+use crate::api::request::meant_topics::MeantTopics;
 use crate::archive;
+use crate::cluster::MetadataImage;
 use crate::security::acl::Operation;
 use crate::types::topic_name;
 
@@ -24,17 +26,23 @@ pub async fn handle(
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
     let deadline = deadline(request.timeout_ms);
+    // The tasks below may run late, when other topics have these names.
+    let image = broker.cluster.image();
+    let meant = MeantTopics::of(request.topics.iter().map(|topic| (topic.name.as_str(), &topic.unknown_tagged_fields)));
+
     // Each waits for other brokers, so all wait together.
     let mut deletions = Vec::new();
     let access = Access::of(broker, context);
     for topic in &request.topics {
         let allowed = access.check(Operation::Delete, Resource::Topic(&topic.name));
+        let allowed = allowed.and_then(|()| meant.check(&image, &topic.name).map_err(|refusal| refusal.error));
         for wanted in &topic.partitions {
+            let image = Arc::clone(&image);
             let (broker, topic) = (Arc::clone(broker), topic.name.clone());
             let (partition, offset) = (wanted.partition_index, wanted.offset);
             deletions.push(tokio::spawn(async move {
                 allowed?;
-                delete_one(&broker, &topic, partition, offset, deadline).await
+                delete_one(&broker, &image, &topic, partition, offset, deadline).await
             }));
         }
     }
@@ -59,12 +67,12 @@ pub async fn handle(
 
 async fn delete_one(
     broker: &Arc<Broker>,
+    image: &MetadataImage,
     topic: &str,
     partition: i32,
     offset: i64,
     deadline: Instant,
 ) -> Result<i64, ResponseError> {
-    let image = broker.cluster.image();
     let known = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
     known.partition(partition).ok_or(ResponseError::UnknownTopicOrPartition)?;
     if topic_name::is_internal(topic) {

@@ -16,6 +16,7 @@ pub mod error_tally;
 pub mod fetch_session;
 pub mod group_strings;
 pub mod login;
+pub mod meant_topics;
 pub mod needs;
 pub mod old_clients;
 pub mod passed_on;

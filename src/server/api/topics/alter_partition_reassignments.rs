@@ -14,11 +14,12 @@ use tokio::time::{Instant, timeout_at};
 use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, deadline, within};
+use crate::api::request::meant_topics::MeantTopics;
 use crate::archive::check_shrinking;
-use crate::cluster::ApiError;
 use crate::cluster::decide::elections;
 use crate::cluster::decide::reassignments::{self, Permissions, Reassignment};
 use crate::cluster::decide::shrinking::verifier;
+use crate::cluster::{ApiError, Decision};
 use crate::types::TopicIdPartition;
 
 /// Each check may list a folder of the bucket.
@@ -49,7 +50,12 @@ async fn reassign(broker: &Broker, request: AlterPartitionReassignmentsRequest) 
     let wishes: Arc<[_]> =
         wishes.into_iter().zip(&checks).filter(|(_, check)| check.is_ok()).map(|(wish, _)| wish).collect();
     let (node, allows_unclean) = (broker.id, broker.config().topic_defaults.unclean_leader_election_enable);
+    let meant = MeantTopics::of(request.topics.iter().map(|topic| (topic.name.as_str(), &topic.unknown_tagged_fields)));
     let proposal = broker.cluster.propose_draining(move |image| {
+        if let Some(refusal) = wishes.iter().find_map(|wish| meant.check(image, &wish.topic).err()) {
+            return Decision::unchanged(vec![Err(refusal); wishes.len()]);
+        }
+
         let allowed = Permissions {
             replication_factor: allow_change,
             unclean: &|topic| elections::allows_unclean(image, topic, node, allows_unclean),
