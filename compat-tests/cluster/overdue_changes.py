@@ -174,6 +174,17 @@ def test_a_paused_node_drops_the_overdue_deletion_of_a_client_that_has_left() ->
         assert "records" in tool("topics", "--list", node=node).split()
 
 
+def test_a_paused_leader_drops_an_overdue_deletion_that_was_passed_on() -> None:
+    with Cluster(voters=1, outside=1, settings=LONG_SESSIONS) as cluster:
+        create_topics(cluster, "records", "marker")
+        controller, node = cluster.nodes.values()
+        with standing_still(controller):
+            give_up(node, "DeleteTopics", 4, {"TopicNames": ["records"], "TimeoutMs": 60_000})
+
+        apply_earlier_changes(node)
+        assert "records" in tool("topics", "--list", node=node).split()
+
+
 def reassignment(replicas: list[int] | None) -> dict[str, Any]:
     """Without replicas, the request cancels one."""
     return {"TimeoutMs": 60_000, "Topics": [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "Replicas": replicas}]}]}

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncWrite, Interest};
 use tokio::net::TcpStream;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 
 use crate::types::piece::FileSlice;
@@ -76,7 +77,13 @@ impl Socket for TcpStream {
 
     fn is_closed(&self) -> bool {
         let ready = self.ready(Interest::READABLE).now_or_never();
-        ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed()))
+        if ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed())) {
+            return true;
+        }
+
+        // Tokio may not have heard of it yet: it reads from a new connection before the kernel's first event.
+        let mut watched = [PollFd::new(self, PollFlags::RDHUP)];
+        poll(&mut watched, Some(&Timespec::default())).is_ok_and(|ready_count| ready_count > 0)
     }
 }
 
