@@ -24,6 +24,7 @@ use crate::log::{LogError, PartitionLog};
 use crate::store::{Health, TRUNCATED};
 use crate::types::blocking::may_block;
 use crate::types::limits::RUN_TARGET_BYTES;
+use crate::types::log_limit::LogLimit;
 use crate::types::path_ext::PathExt;
 use crate::types::topic_name::is_internal;
 
@@ -244,7 +245,8 @@ fn begins_with(whole: &Path, part: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// A path that overwrites no records which must stay. `None` if an attempt to save them has just failed.
+/// A path that overwrites no records which must stay. `None` if an attempt to save them has just failed, or
+/// the folder cannot be read.
 fn free_path(log_dir: &Path, name: &str, ending: &str) -> Option<PathBuf> {
     // A kill leaves an empty file too, so those of earlier processes do not count.
     static FIRST_ATTEMPT: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
@@ -254,7 +256,7 @@ fn free_path(log_dir: &Path, name: &str, ending: &str) -> Option<PathBuf> {
 fn free_path_since(log_dir: &Path, name: &str, ending: &str, since: SystemTime) -> Option<PathBuf> {
     let mut path = log_dir.join(format!("{name}{ending}"));
     let mut number = 1;
-    while ending == KEPT && path.is_there() {
+    while ending == KEPT && is_taken(&path)? {
         if let Ok(found) = fs::metadata(&path)
             && found.len() == 0
         {
@@ -266,6 +268,19 @@ fn free_path_since(log_dir: &Path, name: &str, ending: &str, since: SystemTime) 
         path = log_dir.join(format!("{name}.{number}{ending}"));
     }
     Some(path)
+}
+
+/// `None` if the disk does not say.
+fn is_taken(path: &Path) -> Option<bool> {
+    static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
+
+    let found = path.try_is_there();
+    if let Err(error) = &found
+        && LOG_LIMIT.pass(&path).is_some()
+    {
+        error!(file = %path.display(), %error, "cannot see whether this file has saved records, so its replica keeps its tail and does not follow. If that error stays, move the file's folder away");
+    }
+    found.ok()
 }
 
 /// `syncs` is false for what every failover leaves: an fsync for each partition would delay the broker's return.
@@ -447,6 +462,15 @@ mod tests {
             remove_earlier_attempts(&second).unwrap();
             assert_eq!((first.exists(), second.exists()), (keeps_first, true));
         }
+    }
+
+    #[test]
+    fn no_name_counts_as_free_in_a_folder_that_cannot_be_read() {
+        let log_dir = tempfile::tempdir().unwrap();
+        let unreadable = log_dir.path().join("loop");
+        std::os::unix::fs::symlink(&unreadable, &unreadable).unwrap();
+
+        assert_eq!(free_path(log_dir.path(), "loop/0.0", KEPT), None);
     }
 
     #[test]
