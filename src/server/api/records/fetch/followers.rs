@@ -15,6 +15,7 @@ use crate::api::request::error_code::NONE;
 use crate::api::request::fetch_session::{
     FINAL_EPOCH, FetchContext, FetchPartition, INITIAL_EPOCH, INVALID_SESSION_ID,
 };
+use crate::log::LogError;
 use crate::log::read::{ReadRange, Records};
 use crate::protocol::fetch_request::FetchRequest;
 use crate::protocol::fetch_response::{FetchReply, TopicReply};
@@ -227,12 +228,12 @@ impl Session {
 }
 
 /// Takes a follower over offsets that compaction has left without records. Otherwise it would never reach the end of the log.
-pub(super) fn gap(partition: &Partition, range: &ReadRange) -> Records<Piece> {
+pub(super) fn gap(partition: &Partition, range: &ReadRange) -> Result<Records<Piece>, LogError> {
     let last_offset = range.end_offset - 1;
-    let epoch = partition.log().epoch_at(last_offset).ok().flatten().unwrap_or(partition.leadership().leader_epoch);
+    let epoch = partition.log().epoch_at(last_offset)?.unwrap_or(partition.leadership().leader_epoch);
     // Of one offset, so that no truncation falls into it.
     let batch = empty_batch(last_offset, last_offset, epoch);
-    Records { bytes: batch.len(), pieces: vec![Piece::Memory(batch)], ..Records::default() }
+    Ok(Records { bytes: batch.len(), pieces: vec![Piece::Memory(batch)], ..Records::default() })
 }
 
 fn put(topics: &mut Vec<TopicReply>, context: &RequestContext, wanted: &FetchPartition, params: &Params, read: Read) {

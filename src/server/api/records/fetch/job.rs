@@ -191,7 +191,7 @@ impl Job<'_> {
                 match partition.log().finish_read(reading).await {
                     Ok(records) if read.is_archived => Ok(Read { records, ..read }),
                     Ok(records) if self.params.follower.is_some() && is_gap(&range, &records) => {
-                        Ok(Read { records: followers::gap(partition, &range), ..read })
+                        followers::gap(partition, &range).map(|records| Read { records, ..read }).map_err(Into::into)
                     }
                     // The list comes after the records: all these transactions have ended when the stable offset was read.
                     Ok(records) if self.params.read_committed && self.params.follower.is_none() => {
