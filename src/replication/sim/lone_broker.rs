@@ -20,6 +20,7 @@ use crate::types::{BrokerId, LeaderEpoch};
 /// Broker 1, with one partition that it leads in epoch 0.
 pub struct LoneBroker {
     pub config: SharedConfig,
+    pub store: Arc<MemoryStore>,
     pub replicas: Arc<ReplicaManager>,
     pub partition: Arc<Partition>,
     image: MetadataImage,
@@ -33,12 +34,13 @@ impl LoneBroker {
         let topic = Arc::new(topic);
         let config = Arc::new(ArcSwap::from_pointee(config));
 
+        let store = Arc::new(MemoryStore::simulated(1));
         let options = ReplicaOptions {
             lease: Arc::new(Lease::new(Duration::from_secs(9))),
             config: Arc::clone(&config),
             broker_id: 1,
             incarnation_id: Uuid::nil(),
-            stores: vec![Arc::new(MemoryStore::simulated(1))],
+            stores: vec![Arc::<MemoryStore>::clone(&store)],
             resolve_config: Arc::new(move |_, _| Arc::clone(&topic)),
             sync_sole_replica: true,
             lag_time_max: Duration::from_secs(30),
@@ -54,7 +56,7 @@ impl LoneBroker {
         replicas.apply(&image, &delta).await;
 
         let partition = replicas.hosted(id, 0).expect("created");
-        Self { config, replicas, partition, image }
+        Self { config, store, replicas, partition, image }
     }
 
     /// No other task runs meanwhile.

@@ -34,6 +34,7 @@ use crate::protocol::record_batch::{BatchView, Batches};
 use crate::protocol::records::{Record, RecordReader};
 use crate::replica::partition::{Acks, ReplicaError};
 use crate::replica::{Partition, ReplicaManager, produced};
+use crate::store::StoreError;
 use crate::types::LeaderEpoch;
 use crate::types::blocking::may_block;
 use crate::types::budget::{Budget, Reservation};
@@ -206,6 +207,7 @@ impl DeadLetters {
             at_least_one: true,
             most_bytes: 2 * READ_BYTES,
         };
+        let deadline = Instant::now() + PATIENCE;
         loop {
             // In this order, an old high watermark that rises meanwhile does not pass for the end.
             let may_have_more = source.has_old_high_watermark();
@@ -233,7 +235,7 @@ impl DeadLetters {
                 Cold::Ready(Err(_)) if source.start_offset() > range.from_offset => {
                     range.from_offset = source.start_offset()
                 }
-                Cold::Ready(Err(error)) if may_come_back(source, &error) => {
+                Cold::Ready(Err(error)) if may_come_back(source, &error) || may_pass(&error, deadline) => {
                     drop(memory);
                     wait_for_copy(source).await?;
                 }
@@ -257,6 +259,11 @@ fn may_come_back(source: &Partition, error: &LogError) -> bool {
     };
     let is_awaited = damaged.is_some_and(|(first, last)| source.has_other_copy(first) && !source.is_lost(last));
     matches!(error, LogError::Bucket(_) | LogError::Truncating(_)) || source.read_failed(error) || is_awaited
+}
+
+/// A shortage passes. But a damaged index gives the same error, and must not stop the group for good.
+fn may_pass(error: &LogError, deadline: Instant) -> bool {
+    matches!(error, LogError::Store(StoreError::Io { .. } | StoreError::Closed)) && Instant::now() < deadline
 }
 
 /// Fails if this broker no longer leads. The next leader then writes the letters.
@@ -499,15 +506,35 @@ mod tests {
         }
     }
 
+    async fn broker_with_one_record() -> LoneBroker {
+        let broker = LoneBroker::start(|_| {}).await;
+        let records = build(&plain(&[1]));
+        let info = BatchInfo::new(0, &BatchView::parse(&records).unwrap().header, None);
+        let appended = broker.partition.append(records, &[info], AppendOrigin::Client, Acks::All, -1, None);
+        appended.unwrap().1.done().await.unwrap();
+        broker
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_record_is_read_again_after_a_shortage_of_descriptors() {
+        let quorum = Quorum::start(1).await;
+        let broker = broker_with_one_record().await;
+        let office = office(&quorum, &broker);
+
+        broker.store.lack_descriptors(true);
+        let mut reading = std::pin::pin!(office.read(&broker.partition, 0, OPENED_BYTES));
+        assert!(timeout(PATIENCE / 2, &mut reading).await.is_err(), "it has given up");
+
+        broker.store.lack_descriptors(false);
+        let (records, _) = reading.await.unwrap().unwrap();
+        assert_eq!(records.end_offset, 1);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_record_is_copied_only_in_the_leader_epoch_that_has_rejected_it() {
         let quorum = Quorum::start(1).await;
-        let mut broker = LoneBroker::start(|_| {}).await;
+        let mut broker = broker_with_one_record().await;
         let source = Arc::clone(&broker.partition);
-        let records = build(&plain(&[1]));
-        let info = BatchInfo::new(0, &BatchView::parse(&records).unwrap().header, None);
-        let (_, written) = source.append(records, &[info], AppendOrigin::Client, Acks::All, -1, None).unwrap();
-        written.done().await.unwrap();
 
         let office = office(&quorum, &broker);
         let id = SharePartitionId { group_id: "group".into(), topic_id: source.id().topic_id, partition: 0 };
