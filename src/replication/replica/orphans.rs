@@ -1,8 +1,9 @@
 //! Tells the quorum what this broker has of partitions that nobody leads.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use tracing::debug;
+use tracing::{debug, warn};
 
 use super::manager::ReplicaManager;
 use super::replicator::Replicator;
@@ -10,6 +11,7 @@ use crate::cluster::MetadataImage;
 use crate::cluster::decide::log_ends::ReplicaEnd;
 use crate::cluster::decide::tails::{Tail, was_left_behind};
 use crate::log::LogError;
+use crate::types::log_limit::LogLimit;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// How often the metadata are looked at.
@@ -17,6 +19,8 @@ const LOOK: Duration = Duration::from_millis(100);
 
 /// How often the same is told again. A leader of the quorum that has restarted knows nothing, and may lead in the same epoch.
 const AGAIN: Duration = Duration::from_secs(2);
+
+static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 pub(super) async fn tell(replicator: &Replicator) {
     let (replicas, cluster) = (&replicator.replicas, &replicator.cluster);
@@ -38,10 +42,13 @@ pub(super) async fn tell(replicator: &Replicator) {
             continue;
         }
         seen = Some((image.offset(), now));
-        let ends = ends(replicas, &image);
-        is_quiet = ends.is_empty();
+        let read = ends(replicas, &image);
+        // The quorum waits for a log that cannot be read, so the next round tries again.
+        is_quiet = read.is_empty();
+        let ends: Vec<_> = read.into_iter().flatten().collect();
+        let has_ends = !ends.is_empty();
         let news = Some((now, ends));
-        if is_quiet || epoch < 0 || (news == told && told_at.elapsed() < AGAIN) {
+        if !has_ends || epoch < 0 || (news == told && told_at.elapsed() < AGAIN) {
             continue;
         }
         let Some((_, ends)) = &news else { continue };
@@ -52,7 +59,8 @@ pub(super) async fn tell(replicator: &Replicator) {
     }
 }
 
-fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<(ReplicaEnd, Tail)> {
+/// `None` for a log that cannot be read now.
+fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<Option<(ReplicaEnd, Tail)>> {
     let orphans = image.topics().flat_map(|topic| {
         let states = (0..).zip(&topic.partitions);
         let own = states.filter(|(_, state)| !state.has_leader() && state.replicas.contains(&replicas.broker_id()));
@@ -72,13 +80,15 @@ fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<(ReplicaEnd, Ta
         let (last, tail) = match read.transpose() {
             Ok(read) => read.unwrap_or_default(),
             Err(error) => {
-                debug!(%error, partition = %id, "cannot read how far the log goes");
+                if LOG_LIMIT.pass(&id).is_some() {
+                    warn!(%error, partition = %id, "cannot read how far the log goes, so its partition may wait for a leader");
+                }
                 return None;
             }
         };
         Some((ReplicaEnd { id, leader_epoch, last, is_synced, gap, committed }, tail))
     };
-    orphans.filter_map(end).collect()
+    orphans.map(end).collect()
 }
 
 /// The epoch of the last record, and the offset after it.
