@@ -188,7 +188,7 @@ def test_an_only_replica_with_damage_and_an_outdated_chain_names_the_ways_out(fo
 
         site.alter(copied, "ottla.outdated.replica.policy=copy")
         write_and_evict(site, copied)
-        assert set(range(1, RECORDS)) <= set(copied.read())
+        check_only_first_key_is_gone(copied)
 
         site.alter(ignored, "ottla.outdated.replica.policy=ignore")
         same(broker.stop(), 0)

@@ -544,7 +544,7 @@ impl Patch {
         }
         // Old values may have come back. They must go again before their tombstones do.
         let is_dirty_again = self.added_bytes > 0 && self.offsets.start < log.clean_end()?;
-        let mut state = if is_dirty_again { log.clean_end_rows(None)? } else { Vec::new() };
+        let mut state = if is_dirty_again { log.dirty_again_rows()? } else { Vec::new() };
         if is_mended {
             state.push(StateRow { kind: StateKind::Partition, key: MENDED.into(), value: Some(Bytes::new()) });
         }

@@ -90,6 +90,15 @@ impl PartitionLog {
         Ok(rows)
     }
 
+    /// For a clean part that gets old values back. The log still shows that it was compacted. Blocks for an index read.
+    pub(super) fn dirty_again_rows(&self) -> Result<Vec<StateRow>, LogError> {
+        let mut rows = self.clean_end_rows(None)?;
+        if self.has_clean_end()? {
+            rows.push(earlier_clean_end_row(self.clean_end()?.max(self.earlier_clean_end()?)));
+        }
+        Ok(rows)
+    }
+
     /// The end of the compacted part. If the log was never compacted, this is its start. Blocks for an index read.
     pub fn clean_end(&self) -> Result<i64, LogError> {
         let place = self.place();
