@@ -299,14 +299,16 @@ async fn may_have(connections: &mut Connections<'_>, broker: BrokerId, offset: i
     }
 }
 
-/// The first offset on another replica's disk. `i64::MAX` if it has nothing, or if its disk has failed.
+/// The first offset on another replica's disk. `i64::MAX` if it has nothing, or if its log directory is offline.
 async fn local_start(connections: &mut Connections<'_>, broker: BrokerId, log_start: i64) -> Result<i64, Obstacle> {
     let answer = connections.fetch(broker, records_from(log_start)).await.ok_or(Obstacle::Silent(broker))?;
 
     match ResponseError::try_from_code(answer.error_code) {
         None | Some(ResponseError::CorruptMessage) => Ok(log_start),
         Some(ResponseError::OffsetMovedToTieredStorage) => Ok(answer.log_start_offset),
-        Some(ResponseError::OffsetOutOfRange | ResponseError::KafkaStorageError) => Ok(i64::MAX),
+        Some(ResponseError::OffsetOutOfRange) => Ok(i64::MAX),
+        // An open log tells its start even if a read has failed. That error may pass.
+        Some(ResponseError::KafkaStorageError) if answer.log_start_offset < 0 => Ok(i64::MAX),
         Some(_) => Err(Obstacle::Silent(broker)),
     }
 }
