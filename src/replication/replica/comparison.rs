@@ -11,8 +11,10 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use std::ops::Range;
+use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::time::timeout;
+use tracing::warn;
 
 use super::Partition;
 use super::leaders::{LeaderConnection, LeaderError};
@@ -22,6 +24,7 @@ use crate::log::read::ReadRange;
 use crate::protocol::record_batch::{BatchView, Batches};
 use crate::types::LeaderEpoch;
 use crate::types::limits::RUN_TARGET_BYTES;
+use crate::types::log_limit::LogLimit;
 
 /// More than one, because equal markers of transactions do not prove that the logs are equal.
 pub(super) const COMPARED_OFFSETS: i64 = 4;
@@ -147,7 +150,13 @@ impl Comparison<'_> {
         let mut proof = Proof::Nothing;
         let mut from_offset = (end_offset - COMPARED_OFFSETS).max(self.partition.log().start_offset());
         while from_offset < end_offset {
-            let own = self.own_batches(from_offset..self.partition.log().end_offset()).await?.unwrap_or_default();
+            let own = match self.own_batches(from_offset..self.partition.log().end_offset()).await? {
+                Ok(own) => own,
+                Err(error) if error.is_damage() => Vec::new(),
+                Err(LogError::OffsetOutOfRange { .. }) => Vec::new(),
+                // The records may be intact, and differ from the leader's.
+                Err(error) => return Err(self.cannot_read(&error)),
+            };
             let of_leader = self.ask(from_offset, -1).await?.records.unwrap_or_default();
             let (own, of_leader) = (parse(&own), parse(&of_leader));
 
@@ -162,6 +171,16 @@ impl Comparison<'_> {
             from_offset = read_until(&own).min(read_until(&of_leader)).max(from_offset).saturating_add(1);
         }
         Ok(proof)
+    }
+
+    fn cannot_read(&self, error: &LogError) -> Stop {
+        static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
+
+        let id = self.partition.id();
+        if matches!(error, LogError::Store(_)) && LOG_LIMIT.pass(&id).is_some() {
+            warn!(topic = %self.partition.topic(), partition = id.partition, %error, "this replica does not follow until it can compare its newest records with the leader's. If that error stays, check the file's owner and mount, and restart the broker");
+        }
+        Stop::AskAgain
     }
 
     /// The outer error is a disk that hangs.
