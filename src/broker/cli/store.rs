@@ -691,7 +691,7 @@ fn finish(
     let places: Vec<_> = broken.iter().map(|found| (found.local_id, found.base_offset)).collect();
     let removed = block_on(remove_damaged(store.clone(), &places))?.map_err(|error| {
         format!(
-            "cannot remove the damaged records: {error}. If the disk is full, free some space and repeat the command"
+            "cannot remove the damaged records: {error}. Repeat the command. If the disk is full, free some space first"
         )
     })?;
     block_on(store.close())?.map_err(|error| error.to_string())?;

@@ -304,6 +304,11 @@ impl Patch {
         self.batches.retain(|_, batch| !batch.lacks_records());
     }
 
+    /// Those of its runs.
+    pub(super) fn base_offsets(&self) -> impl Iterator<Item = i64> {
+        self.runs.iter().map(|run| run.base_offset)
+    }
+
     pub fn run_count(&self) -> usize {
         self.runs.len()
     }

@@ -27,9 +27,11 @@ pub async fn remove_damaged(store: Arc<dyn LogStore>, broken: &[(LocalId, i64)])
     check::note_gaps(&*store, broken).await?;
     let mut replaced = 0;
     for row in store.partitions()? {
-        if broken.iter().any(|(local_id, _)| *local_id == row.local_id) {
+        let own = broken.iter().filter(|(local_id, _)| *local_id == row.local_id);
+        let listed: HashSet<i64> = own.map(|(_, base_offset)| *base_offset).collect();
+        if !listed.is_empty() {
             let log = PartitionLog::open(Arc::clone(&store), &row, Arc::new(Unheard::default()));
-            replaced += repair(&log).await?;
+            replaced += repair(&log, &listed).await?;
         }
     }
     Ok(replaced)
@@ -46,11 +48,12 @@ pub async fn unplaced_batches(
     Ok(log.begin_patch(offsets, 1).await?.unplaced)
 }
 
-async fn repair(log: &PartitionLog) -> Result<usize, LogError> {
+async fn repair(log: &PartitionLog, listed: &HashSet<i64>) -> Result<usize, LogError> {
     let (mut commits, mut damaged) = (Commits::of(log, log.end_offset())?, Vec::new());
     let mut at = log.start_offset();
     while at < log.end_offset() {
         let patch = log.begin_patch(at..log.end_offset(), PATCH_RUNS).await?;
+        check_removable(&patch, listed)?;
         commits.follow(&patch, patch.unknown());
         at = patch.offsets.end;
         if patch.damage.is_some() {
@@ -62,10 +65,7 @@ async fn repair(log: &PartitionLog) -> Result<usize, LogError> {
         let mut at = offsets.start;
         while at < offsets.end {
             let mut patch = log.begin_patch(at..offsets.end, PATCH_RUNS).await?;
-            if let Some(LogError::Store(error @ StoreError::UnreadableRun { .. })) = &patch.damage {
-                // These records may be intact.
-                return Err(error.clone().into());
-            }
+            check_removable(&patch, listed)?;
             for (offset, producer_id) in markers.range(patch.offsets.clone()) {
                 patch.put_marker(log, *offset, *producer_id, true)?;
             }
@@ -77,6 +77,13 @@ async fn repair(log: &PartitionLog) -> Result<usize, LogError> {
         }
     }
     Ok(replaced)
+}
+
+/// Refuses runs that may be intact, and those that have only failed after the check. Nobody has agreed to lose them.
+fn check_removable(patch: &Patch, listed: &HashSet<i64>) -> Result<(), LogError> {
+    let Some(error) = patch.damage.as_ref().filter(|error| error.failed_run().is_some()) else { return Ok(()) };
+    let are_listed = patch.base_offsets().all(|base_offset| listed.contains(&base_offset));
+    if are_listed && error.is_damage() { Ok(()) } else { Err(error.clone()) }
 }
 
 /// Whether a truncation at `cut` may fall between a stand-in and the offset of its real marker. Then

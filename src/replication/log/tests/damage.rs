@@ -63,6 +63,20 @@ async fn repaired(damaged: Fixture) -> Fixture {
 }
 
 #[tokio::test]
+async fn a_repair_removes_no_run_that_has_failed_after_its_check() {
+    let starts = Vec::from_iter(with_transactions().0.store.run_starts());
+    for later_failure in [starts[0], starts[3]] {
+        let (damaged, _) = with_transactions();
+        damaged.store.break_run(starts[2]);
+        let listed = damaged.store.broken();
+        damaged.store.break_run(later_failure);
+
+        assert!(remove_damaged(damaged.store.clone(), &listed).await.is_err());
+        assert_eq!(damaged.store.broken().len(), 2);
+    }
+}
+
+#[tokio::test]
 async fn transactions_end_as_they_did_whichever_batches_a_repair_removes() {
     let starts = with_transactions().0.store.run_starts();
     for chosen in 1..1_u32 << starts.len() {
