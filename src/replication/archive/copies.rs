@@ -12,6 +12,7 @@ use crate::bucket::inventory::unless_lost;
 use crate::bucket::segment::Segment;
 use crate::cluster::metadata::purged_ends;
 use crate::config::outdated_replica::OutdatedReplicaPolicy;
+use crate::log::LogError;
 use crate::log::epochs::Epochs;
 use crate::log::read::ReadRange;
 use crate::log::transactions::AbortedTransaction;
@@ -31,6 +32,8 @@ pub(super) struct Copies<'a> {
     purged_end: i64,
     /// The last one. Each chunk of a replica's unstable records needs the same.
     search: Option<MarkerSearch>,
+    /// Why a run on this disk was passed over that may be intact.
+    unreadable: Option<LogError>,
 }
 
 /// Adjacent batches.
@@ -93,6 +96,7 @@ impl<'a> Copies<'a> {
             objects: Vec::new(),
             purged_end: 0,
             search: None,
+            unreadable: None,
         }
     }
 
@@ -175,6 +179,11 @@ impl<'a> Copies<'a> {
         Ok(offsets.start)
     }
 
+    /// Call it before the log is dropped because no copy was found. Fails if this disk may still have one.
+    pub fn check_disk_was_read(self) -> Result<(), LogError> {
+        self.unreadable.map_or(Ok(()), Err)
+    }
+
     async fn read_disk(&mut self, offsets: Range<i64>) -> Result<Found, ArchiveError> {
         let log = self.partition.log();
         if offsets.start < log.start_offset() {
@@ -198,7 +207,7 @@ impl<'a> Copies<'a> {
     }
 
     /// Without the aborted transactions.
-    async fn select_on_disk(&self, offsets: Range<i64>, stable_end: i64) -> Result<Found, ArchiveError> {
+    async fn select_on_disk(&mut self, offsets: Range<i64>, stable_end: i64) -> Result<Found, ArchiveError> {
         let (from_offset, end_offset) = (offsets.start, offsets.end);
         let trust = Trust {
             stable_end,
@@ -211,7 +220,11 @@ impl<'a> Copies<'a> {
             Ok(records) => records,
             Err(error) => {
                 self.partition.read_failed(&error);
-                return Ok(Found::NothingBelow(error.failed_run().ok_or(error)?.last_offset + 1));
+                let Some(run) = error.failed_run() else { return Err(error.into()) };
+                if !error.is_damage() {
+                    self.unreadable = Some(error);
+                }
+                return Ok(Found::NothingBelow(run.last_offset + 1));
             }
         };
         Ok(select(&records.pieces.concat().into(), offsets, trust, &self.epochs))

@@ -179,6 +179,7 @@ async fn first_uncovered_copy(
             return Ok(Some(first_copy));
         }
     }
+    copies.check_disk_was_read()?;
     Ok(None)
 }
 

@@ -24,7 +24,7 @@ use super::{LogError, PartitionLog};
 use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::{BatchHeader, BatchView, Batches, NO_TIMESTAMP, TimestampType, empty_batch, stamp};
 use crate::protocol::records::RecordReader;
-use crate::store::{NewRun, ReadRequest, Replacement, Run, RunInfo, StateKind, StateRow};
+use crate::store::{NewRun, ReadRequest, Replacement, Run, RunInfo, StateKind, StateRow, StoreError};
 use crate::types::limits::{DECOMPRESSED_BATCH_MAX_BYTES, RUN_TARGET_BYTES};
 
 /// A patch begins with about this much of its own log.
@@ -251,7 +251,16 @@ impl Patch {
     }
 
     async fn take_remains(&mut self, log: &PartitionLog, run: &RunInfo) -> Result<(), LogError> {
-        let bytes = self.place.store.read_remains(self.place.local_id, run.base_offset).await?;
+        let bytes = match self.place.store.read_remains(self.place.local_id, run.base_offset).await {
+            // Other replicas can still replace it. But whoever would drop the run must see that it may be intact.
+            Err(StoreError::UnreadableRun { file, what, .. }) => {
+                // The mender begins at the run that the error names.
+                let first_run = *self.runs.first().unwrap_or(run);
+                self.damage = Some(StoreError::UnreadableRun { run: first_run, file, what }.into());
+                Bytes::new()
+            }
+            bytes => bytes?,
+        };
         let epochs = log.epochs()?;
         let start_offset = log.start_offset();
         let is_deleted = |header: &BatchHeader| header.last_offset() < start_offset;

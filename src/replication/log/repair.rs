@@ -18,7 +18,7 @@ use super::reopened::Reopened;
 use super::{LogError, PartitionLog};
 use crate::protocol::record_batch::BatchHeader;
 use crate::store::check::{self, Broken};
-use crate::store::{LocalId, LogStore, PartitionRow, StoreError};
+use crate::store::{LocalId, LogStore, PartitionRow};
 
 /// Removes what is damaged in these runs, each named by its base offset, and notes that their partitions lack records.
 /// Returns how many runs it has replaced.

@@ -342,6 +342,10 @@ pub(super) async fn write(log: &PartitionLog, mut offsets: Range<i64>, path: &Pa
 /// What can be read of the first run with these offsets.
 async fn intact_batches(log: &PartitionLog, offsets: Range<i64>) -> Result<Records, LogError> {
     let mut patch = log.begin_patch(offsets.clone(), 1).await?;
+    if let Some(error) = patch.damage.take_if(|error| !error.is_damage()) {
+        return Err(error);
+    }
+
     patch.skip_to(offsets.start);
     let end_offset = patch.offsets.end;
     let mut pieces = patch.unplaced.clone();

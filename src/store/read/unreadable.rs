@@ -30,11 +30,11 @@ impl Reader {
     /// See [`crate::LogStore::read_remains`]. Blocks.
     pub(crate) fn read_remains(&self, local_id: LocalId, base_offset: i64) -> Result<Bytes, StoreError> {
         let Some(run) = self.run_at(local_id, base_offset)? else { return Ok(Bytes::new()) };
-        let failed = |error: &io::Error| StoreError::Io { file: file_name(run.file_id), what: error.to_string() };
+        let failed = |error: &io::Error| self.unreadable(base_offset, &run, error);
         let file = match self.file(run.file_id, Through::Cache) {
             Ok(file) => file,
-            Err(error) if is_shortage(&error) => return Err(failed(&error)),
-            Err(_) => return Ok(Bytes::new()),
+            Err(error) if is_loss(&error) => return Ok(Bytes::new()),
+            Err(error) => return Err(failed(&error)),
         };
         // Its batches may have right checksums and fitting offsets, but they are of other partitions.
         if self.salt(run.file_id).is_some_and(|salt| is_other_file(&*file, Seed { file_id: run.file_id, salt })) {
@@ -47,8 +47,8 @@ impl Reader {
             let end = (position + 1).next_multiple_of(BLOCK_BYTES as u64).min(end_of(&run));
             match file.read_at(position, (end - position) as usize) {
                 Ok(block) => remains.extend_from_slice(&block),
-                Err(error) if is_shortage(&error) => return Err(failed(&error)),
-                Err(_) => {}
+                Err(error) if is_loss(&error) => {}
+                Err(error) => return Err(failed(&error)),
             }
             remains.resize((end - run.position) as usize, 0);
             position = end;

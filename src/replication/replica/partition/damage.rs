@@ -583,6 +583,10 @@ impl Partition {
         }
         if let Some(error) = &patch.damage {
             self.read_failed(error);
+            if !error.is_damage() {
+                // The other replica must not take this for "it has no copy".
+                return Err(error.clone().into());
+            }
         }
         let is_intact = patch.narrow(from_offset.max(start));
         let lacks_values = max_bytes != COMPARES && self.may_lack_values()?;
