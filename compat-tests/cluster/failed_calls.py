@@ -164,6 +164,23 @@ def test_an_unreadable_note_of_the_last_run_has_a_way_out() -> None:
         assert values(node) == WRITTEN
 
 
+def test_a_start_after_a_kill_needs_the_end_mark_or_its_copy() -> None:
+    with stopped_node() as (cluster, node, directory):
+        cluster.restart(node)
+        node.kill()
+        with bad_sector(node, directory / "end-mark"):
+            cluster.restart(node)
+            node.kill()
+
+        (directory / "history" / "end-mark.copy").unlink()
+        with bad_sector(node, directory / "end-mark"):
+            said = refusal(node)
+            assert "end-mark" in said and "replace this file with an empty one" in said, said
+            replace_with_empty(directory / "end-mark")
+            cluster.restart(node)
+            assert values(node) == WRITTEN
+
+
 def check_only_its_directory_is_offline(name: str, remedy: Callable[[list[pathlib.Path]], None]) -> None:
     with Cluster(voters=1, log_dirs=2) as cluster:
         node = cluster.nodes[1]

@@ -131,7 +131,11 @@ impl DiskStore {
         table.restore(index.partitions().map_err(refused)?);
         let files = index.files().map_err(refused)?;
         let salt_of = |file_id| files.iter().find(|(id, _)| *id == file_id).map(|(_, file)| file.salt);
-        replay(&*disk, &path, &salt_of, options.cut_damage, options.on_failure).map_err(refused)?;
+        let acknowledged_below = match opened_clean || options.cut_damage {
+            true => EndMark::read(&path).unwrap_or(0),
+            false => EndMark::read_after_crash(&path)?,
+        };
+        replay(&*disk, &path, &salt_of, acknowledged_below, options.cut_damage, options.on_failure).map_err(refused)?;
         let next_local_id = position.map_or(1, |position| position.next_local_id);
         let mut applier =
             Applier::new(index.clone(), table.clone(), files, next_local_id, disk.clone()).map_err(refused)?;
@@ -139,7 +143,8 @@ impl DiskStore {
             // The properties may have been lost, and made again.
             properties.allow_segments().map_err(failed)?;
         }
-        let recovery = Recovery::new(&*disk, store_id, &mut applier, opened_clean, index_is_lost, &options);
+        let recovery =
+            Recovery::new(&*disk, store_id, &mut applier, opened_clean, index_is_lost, acknowledged_below, &options);
         let recovered = recovery.run(position).map_err(refused)?;
         if recovered.damage.is_none() {
             replay::remove(&*disk, &path).map_err(failed)?;

@@ -53,6 +53,8 @@ pub enum OpenError {
     Io { path: PathBuf, error: io::Error },
     #[error("the log directory {path} cannot be used: {error}")]
     Store { path: PathBuf, error: StoreError },
+    #[error("cannot read {path}, nor its copy: {error}. If that error stays, replace this file with an empty one")]
+    EndMark { path: PathBuf, error: io::Error },
 }
 
 impl OpenError {
@@ -61,7 +63,7 @@ impl OpenError {
         match self {
             Self::InUse { .. } | Self::NewerFormat { .. } => true,
             Self::Malformed { path, .. } => path.ends_with(SPOOL),
-            Self::Io { .. } | Self::Store { .. } => false,
+            Self::Io { .. } | Self::Store { .. } | Self::EndMark { .. } => false,
         }
     }
 

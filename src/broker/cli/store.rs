@@ -425,7 +425,9 @@ fn try_open(path: &Path, cut: Option<RepairOptions>) -> Result<Result<DiskStore,
     let has_kept_writes = continuity::is_kill_proven(path);
     let (cut_damage, cut_unsaved) = (cut.is_some(), cut.is_some_and(|options| options.lose_records));
     match DiskStore::open(StoreOptions { cut_damage, cut_unsaved, has_kept_writes, ..StoreOptions::new(path) }) {
-        Err(error @ (OpenError::InUse { .. } | OpenError::NewerFormat { .. })) => Err(error.to_string()),
+        Err(error @ (OpenError::InUse { .. } | OpenError::NewerFormat { .. } | OpenError::EndMark { .. })) => {
+            Err(error.to_string())
+        }
         Err(OpenError::Io { path, error }) if is_shortage(&error) => Err(OpenError::Io { path, error }.to_string()),
         opened => Ok(opened),
     }

@@ -560,7 +560,10 @@ fn empty_spool(from: &Path) -> io::Result<()> {
     match lock(from) {
         // The backup would not show that records are missing.
         Ok(_killed) if replay::is_lost(&disk, from)? => Err(io::Error::other(OpenError::lost_spool(from))),
-        Ok(_killed) => replay::replay(&disk, from, &|_| None, false, |_| {}).map_err(io::Error::other),
+        Ok(_killed) => {
+            let acknowledged_below = EndMark::read_after_crash(from).map_err(io::Error::other)?;
+            replay::replay(&disk, from, &|_| None, acknowledged_below, false, |_| {}).map_err(io::Error::other)
+        }
         Err(OpenError::InUse { .. }) => replay::wait_until_drained(&disk, SPOOL_WAIT),
         Err(error) => Err(io::Error::other(error)),
     }

@@ -31,7 +31,6 @@ use super::index::values::Position;
 use super::io::errors::is_loss;
 use super::io::{BLOCK_BYTES, Disk, Through};
 use super::options::StoreOptions;
-use super::write::end_mark::EndMark;
 use super::write::writer::{Current, LogEnd};
 use salvage::{Salvage, SavedRuns};
 
@@ -79,6 +78,7 @@ impl<'a> Recovery<'a> {
         applier: &'a mut Applier,
         clean: bool,
         index_is_lost: bool,
+        acknowledged_below: u64,
         options: &'a StoreOptions,
     ) -> Self {
         Recovery {
@@ -88,7 +88,7 @@ impl<'a> Recovery<'a> {
             clean,
             index_is_lost,
             options,
-            acknowledged_below: EndMark::read(&options.path).unwrap_or(0),
+            acknowledged_below,
             has_groups_after_end: false,
             settled: Mutex::default(),
         }

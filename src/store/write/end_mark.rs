@@ -13,6 +13,7 @@ use super::spool::salvage::spooled_runs;
 use super::writer::LogEnd;
 use crate::config::directory_history;
 use crate::config::meta_properties::{LAST_RUN, LOST_END};
+use crate::folder::OpenError;
 use crate::format::loose_file::{self, LooseFile};
 use crate::format::record_file::{FILE_HEADER_BYTES, FileKind, Seed, file_id_of, file_name};
 use crate::io::sync_folder;
@@ -36,6 +37,18 @@ impl EndMark {
         Self::read_with_seed(log_dir).map(|(sequence, _)| sequence)
     }
 
+    /// As [`Self::read`], for a start after a crash. A guess would let it cut acknowledged groups. 0 without a mark.
+    pub(crate) fn read_after_crash(log_dir: &Path) -> Result<u64, OpenError> {
+        let path = log_dir.join(FILE);
+        let copy = || decode(&fs::read(log_dir.join(directory_history::FOLDER).join(COPY)).ok()?);
+        let mark = match fs::read(&path) {
+            Ok(bytes) => decode(&bytes),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => Some(copy().ok_or(OpenError::EndMark { path, error })?),
+        };
+        Ok(mark.map_or(0, |(sequence, _)| sequence))
+    }
+
     /// Also returns the seed of the last group's file.
     pub(crate) fn read_with_seed(log_dir: &Path) -> Option<(u64, Seed)> {
         decode(&fs::read(log_dir.join(FILE)).ok()?)
@@ -56,7 +69,12 @@ impl EndMark {
         let is_lost = match fs::read(&path) {
             // A new directory, a backup and an older version have no mark. But nobody counts on their newest writes.
             Err(error) if error.kind() == io::ErrorKind::NotFound => options.has_kept_writes && !has_stopped,
-            bytes => bytes.ok().and_then(|bytes| decode(&bytes)).map_or(!has_stopped, lacks),
+            Err(_) => {
+                // Its bad sector must not become the note of the loss, which the start reads.
+                let _ = fs::remove_file(&path);
+                !has_stopped
+            }
+            Ok(bytes) => decode(&bytes).map_or(!has_stopped, lacks),
         };
         let history = log_dir.join(directory_history::FOLDER);
         let copy_path = history.join(COPY);

@@ -14,7 +14,6 @@ use crate::format::walk::OnLoss;
 use crate::io::errors::is_loss;
 use crate::io::{BLOCK_BYTES, Disk, Through, WriteMode};
 use crate::types::path_ext::PathExt;
-use crate::write::end_mark::EndMark;
 
 /// Writes what the spool has to the record files. The caller has locked the log directory `path`. It can be repeated
 /// after a crash. It also copies broken groups, and those behind a lost one: the recovery corrects or saves them.
@@ -24,10 +23,10 @@ pub(crate) fn replay(
     disk: &dyn Disk,
     path: &Path,
     salt_of: &dyn Fn(u64) -> Option<u64>,
+    acknowledged_below: u64,
     is_repair: bool,
     on_loss: fn(&Path),
 ) -> Result<(), StoreError> {
-    let acknowledged_below = EndMark::read(path).unwrap_or(0);
     let complete = |slot: Slot| {
         let file = &slot.record_file.file;
         // After a failed sync, the page cache may have what the device lacks.

@@ -9,6 +9,7 @@ use super::*;
 use crate::conformance::{append_of, block_on, content, create};
 use crate::disk::{DiskStore, StoreOptions};
 use crate::recovery::backup;
+use crate::write::end_mark::EndMark;
 use crate::{Durability, Health, LocalId, LogStore, ReadRequest, StoreAdmin, StoreStatus, Write};
 
 const BATCH_BYTES: usize = 10_000;
@@ -197,7 +198,8 @@ fn damage_in_the_spool_replaces_no_group_of_the_record_file() {
     let folder = tempfile::tempdir().expect("a folder");
     let (local_id, end_offset) = killed(folder.path());
     let disk = crate::io::Folder::new(&folder.path().join("records"), true).expect("a folder");
-    replay::replay(&disk, folder.path(), &|_| None, false, |_| {}).expect("replayed");
+    replay::replay(&disk, folder.path(), &|_| None, EndMark::read(folder.path()).unwrap_or(0), false, |_| {})
+        .expect("replayed");
 
     change_spool(folder.path(), |spool, runs| {
         spool[runs[2] + 100] ^= 1;
@@ -235,7 +237,8 @@ fn salvage_hears_of_damage_in_the_spool_unless_the_record_file_has_the_group() {
     assert_eq!(with_damage_at(0), (false, 0), "the slot's header");
 
     let disk = crate::io::Folder::new(&records, true).expect("a folder");
-    replay::replay(&disk, folder.path(), &|_| None, false, |_| {}).expect("replayed");
+    replay::replay(&disk, folder.path(), &|_| None, EndMark::read(folder.path()).unwrap_or(0), false, |_| {})
+        .expect("replayed");
     for position in in_groups {
         assert_eq!(with_damage_at(position), (false, 1), "byte {position}");
     }
