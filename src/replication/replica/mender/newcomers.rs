@@ -68,18 +68,28 @@ impl Attempt<'_> {
     pub(super) async fn store_copied_holes(&mut self) -> Result<(), LogError> {
         let Some(holes) = self.partition.take_copied_holes() else { return Ok(()) };
         for sender in &holes.asked {
-            if self.may_have_compacted(*sender, holes.offsets.start).await {
-                return Ok(());
+            match self.may_have_compacted(*sender, holes.offsets.start).await {
+                Some(false) => {}
+                None if self.others.contains(sender) => {
+                    // The next attempt asks again.
+                    self.partition.add_copied_holes(holes.clone());
+                    return Ok(());
+                }
+                Some(true) | None => return Ok(()),
             }
         }
         self.add_given_up(holes.clone()).await.inspect_err(|_| self.partition.add_copied_holes(holes))
     }
 
-    /// The metadata do not say that of a topic whose compaction has ended under 0.2.0.
-    async fn may_have_compacted(&mut self, source: BrokerId, offset: i64) -> bool {
+    /// The metadata do not say that of a topic whose compaction has ended under 0.2.0. `None` if the source does not
+    /// tell it now.
+    async fn may_have_compacted(&mut self, source: BrokerId, offset: i64) -> Option<bool> {
         let wanted = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(ASKS_IF_COMPACTED);
-        let answer = self.connections.fetch(source, wanted).await;
-        answer.is_none_or(|data| data.error_code != ResponseError::CorruptMessage.code())
+        match ResponseError::try_from_code(self.connections.fetch(source, wanted).await?.error_code) {
+            Some(ResponseError::CorruptMessage) => Some(false),
+            None | Some(ResponseError::OffsetOutOfRange) => Some(true),
+            Some(_) => None,
+        }
     }
 
     async fn add_given_up(&self, holes: GivenUp) -> Result<(), LogError> {
