@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import releases
 from confluent_kafka import Producer
-from kit import EARLIEST_LOCAL, LATEST, Site, Topic, ask, same
+from kit import EARLIEST_LOCAL, LATEST, Site, Topic, ask, first_offset, same, value_of, why
 from nodes import Node, eventually
 from stores import FolderStore
 from test_replicas import until_in_sync
@@ -181,6 +181,23 @@ def test_a_rebuild_keeps_a_transaction_aborted_that_its_leader_has_only_the_mark
         site.restart(site.nodes[3])
         until_in_sync(topic, {2, 3, 4})
         topic.check([*FIRST, 200])
+
+
+def test_a_lagging_replica_keeps_the_last_copy_of_a_transaction_whose_end_nobody_tells(folder: FolderStore) -> None:
+    with Site(folder, outside=3) as site:
+        topic, with_records = leave_only_copy_within_transaction(site, folder, commits=True)
+        _, away, lagging, _ = site.nodes.values()
+        same(away.stop(), 0)
+        for key in topic.segments(folder):
+            if first_offset(key) >= first_offset(with_records):
+                folder.delete(key)
+
+        site.restart(lagging)
+        eventually("it waits", lambda: "only broker 2 may know how its transaction has ended" in why(lagging), 60)
+        site.restart(away)
+        eventually("it has started over", lambda: "copying only those after them" in lagging.log, 60)
+        saved = b"".join(file.read_bytes() for file in lagging.folder.glob("data/truncated/letters-0/*.committed.log"))
+        assert all(value_of(number) in saved for number in CROSSING)
 
 
 def check_rebuild_after_upgrade(folder: FolderStore, *, commits: bool) -> None:

@@ -180,8 +180,13 @@ impl<'a> Copies<'a> {
     }
 
     /// Call it before the log is dropped because no copy was found. Fails if this disk may still have one.
-    pub fn check_disk_was_read(self) -> Result<(), LogError> {
-        self.unreadable.map_or(Ok(()), Err)
+    pub fn check_disk_was_read(&self) -> Result<(), LogError> {
+        self.unreadable.clone().map_or(Ok(()), Err)
+    }
+
+    /// A replica that has not answered.
+    pub fn unreached(&self) -> Option<BrokerId> {
+        self.peers.unreached
     }
 
     async fn read_disk(&mut self, offsets: Range<i64>) -> Result<Found, ArchiveError> {

@@ -20,6 +20,8 @@ pub(super) struct Peers<'a> {
     connections: Connections<'a>,
     /// By producer and first offset.
     aborted: BTreeMap<(i64, i64), AbortedTransaction>,
+    /// The last one that a read has not reached.
+    pub unreached: Option<BrokerId>,
 }
 
 /// What a replica says about an offset.
@@ -80,7 +82,7 @@ impl<'a> Peers<'a> {
         ids.retain(|other| *other != own_id && image.broker(*other).is_some());
 
         let connections = Connections::new(&*archiver.leaders, &image, own_id, id);
-        Self { ids, connections, aborted: BTreeMap::new() }
+        Self { ids, connections, aborted: BTreeMap::new(), unreached: None }
     }
 
     pub async fn read(&mut self, peer: BrokerId, offset: i64) -> Reply {
@@ -90,7 +92,11 @@ impl<'a> Peers<'a> {
     /// `None` if no answer comes, or only an error that says nothing about its log, as during its start.
     pub async fn read_if_reached(&mut self, peer: BrokerId, offset: i64) -> Option<Reply> {
         let wanted = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(PATCH_BYTES as i32);
-        self.connections.fetch(peer, wanted).await.filter(is_about_log).map(Reply::from)
+        let answer = self.connections.fetch(peer, wanted).await.filter(is_about_log);
+        if answer.is_none() {
+            self.unreached = Some(peer);
+        }
+        answer.map(Reply::from)
     }
 
     /// Whether a log that ends at this offset, in this leader epoch, is a beginning of the peer's.

@@ -33,10 +33,10 @@ use crate::protocol::record_batch::{BatchView, Batches, TimestampType, stamp};
 use crate::replica::Partition;
 use crate::replica::archiving::Work;
 use crate::replica::handover::verify_objects;
-use crate::replica::truncated::save_unarchived;
-use crate::types::LeaderEpoch;
+use crate::replica::truncated::{save_acknowledged, save_unarchived};
 use crate::types::task::JoinSet;
 use crate::types::vital::vital;
+use crate::types::{BrokerId, LeaderEpoch};
 
 const PARTITIONS_AT_ONCE: usize = 32;
 /// For more segments than this, a list is cheaper than a request for each.
@@ -173,14 +173,36 @@ async fn first_uncovered_copy(
     let bucket = archiver.replicas.archiving().bucket()?;
     let inventory = repair::verified_inventory(bucket, partition, archive, offsets.start).await?;
     let mut copies = Copies::new(archiver, partition, epochs.clone());
-    for lost in inventory.uncovered(offsets) {
+    let uncovered = inventory.uncovered(offsets);
+    for lost in &uncovered {
         let first_copy = copies.first_copy(lost.clone()).await?;
         if first_copy < lost.end {
             return Ok(Some(first_copy));
         }
     }
     copies.check_disk_was_read()?;
+    keep_undecided(partition, &uncovered, copies.unreached()).await?;
     Ok(None)
+}
+
+/// The records of an open transaction count as a copy only if somebody knows how it has ended. But they may be the last
+/// one. So a follower waits for a replica that may know. Otherwise they go to `truncated/`.
+async fn keep_undecided(
+    partition: &Partition,
+    lost: &[Range<i64>],
+    unreached: Option<BrokerId>,
+) -> Result<(), ArchiveError> {
+    let committed_end = partition.committed_end();
+    let stable_end = partition.log().last_stable_offset(committed_end)?.max(partition.log().start_offset());
+    let mut undecided = lost.iter().map(|lost| lost.start.max(stable_end)..lost.end.min(committed_end));
+    let Some(Range { start, .. }) = undecided.find(|offsets| !offsets.is_empty()) else { return Ok(()) };
+
+    match unreached.filter(|_| partition.elected_in().is_none()) {
+        Some(broker) => Err(ArchiveError::Waits(format!(
+            "the bucket has lost offset {start}, and only broker {broker} may know how its transaction has ended. Start that broker, or unregister it"
+        ))),
+        None => Ok(save_acknowledged(partition, start).await.map(drop)?),
+    }
 }
 
 /// The stored high watermark may be from before the last append. If the log is a beginning of the archive, all of it is

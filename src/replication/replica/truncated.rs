@@ -79,8 +79,8 @@ pub(super) async fn save<'a>(
     save_from(partition, cut, was_committed, is_copied_anew).await
 }
 
-/// As [`save`], for records that the leader's machine has forgotten. Any of them may have been acknowledged.
-pub(super) async fn save_fork(partition: &Partition, cut: i64) -> Result<SavedTail<'_>, LogError> {
+/// As [`save`], if any of the records may have been acknowledged, such as those that the leader's machine has forgotten.
+pub(crate) async fn save_acknowledged(partition: &Partition, cut: i64) -> Result<SavedTail<'_>, LogError> {
     save_from(partition, cut, true, false).await
 }
 

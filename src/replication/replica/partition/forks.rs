@@ -100,7 +100,7 @@ impl Partition {
         leaders: &dyn Leaders,
     ) -> Result<(), ReplicaError> {
         let reopened = reopening::open_at_fork(leaders, self, leader_epoch, offset).await?;
-        let _saved = truncated::save_fork(self, offset).await?;
+        let _saved = truncated::save_acknowledged(self, offset).await?;
         let needs_refill = self.plan_refill(offset).await?;
         let meets_stand_ins = self.meets_stand_ins(offset, &reopened).await;
 

@@ -217,11 +217,11 @@ async fn the_records_after_a_damaged_one_are_saved_before_a_truncation() {
 #[tokio::test]
 async fn a_tail_is_not_saved_again_until_it_is_truncated() {
     let (_store, partition) = fixture();
-    let first = truncated::save_fork(&partition, 0).await.unwrap();
-    assert!(matches!(truncated::save_fork(&partition, 0).await, Err(LogError::Truncating(_))));
+    let first = truncated::save_acknowledged(&partition, 0).await.unwrap();
+    assert!(matches!(truncated::save_acknowledged(&partition, 0).await, Err(LogError::Truncating(_))));
 
     drop(first);
-    assert!(truncated::save_fork(&partition, 0).await.is_ok());
+    assert!(truncated::save_acknowledged(&partition, 0).await.is_ok());
 }
 
 /// A leader with a record that waits for its follower.
