@@ -513,7 +513,8 @@ fn database_options() -> Result<Options, rocksdb::Error> {
     options.create_missing_column_families(true);
     options.set_atomic_flush(true);
     options.set_max_background_jobs(2);
-    options.set_max_file_opening_threads(2);
+    // If RocksDB cannot create a second one, it deadlocks on its own mutex.
+    options.set_max_file_opening_threads(1);
     options.set_skip_stats_update_on_db_open(true);
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
