@@ -78,7 +78,6 @@ def test_crowded_compaction_that_frees_nothing_leaves_room_for_commits() -> None
         filler = fill(node)
         eventually("the ballast is gone", lambda: not (filler.parent / "ballast").exists())
         # Compaction leaves a quarter of the reserve, which is 1.5 MiB. Commits need an eighth.
-        filler.unlink()
         fill(node, left_bytes=MIB * 7 // 4)
         tool("configs", "--alter", "--topic", "state", "--delete-config", "min.compaction.lag.ms", node=node)
 

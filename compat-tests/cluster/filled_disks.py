@@ -1,6 +1,7 @@
 """Another program fills a broker's disk at a bad moment. There is a way out, and nothing acknowledged is lost."""
 
 import contextlib
+import errno
 import json
 import os
 import shutil
@@ -28,11 +29,23 @@ def free_bytes(node: Node) -> int:
 
 
 def fill(node: Node, left_bytes: int = 0) -> Path:
-    """Returns the file that takes the space."""
+    """Returns the file that takes the space. A second call resizes it, so that the disk is never roomy in between."""
     filler = node.folder / "data" / "records" / "filler"
-    with filler.open("wb") as file:
-        # The broker may take a little meanwhile.
-        os.posix_fallocate(file.fileno(), 0, free_bytes(node) - max(left_bytes, 32 * 1024))
+
+    def resize(descriptor: int) -> bool:
+        size_bytes = os.fstat(descriptor).st_size + free_bytes(node) - max(left_bytes, 32 * 1024)
+        try:
+            os.posix_fallocate(descriptor, 0, size_bytes)
+        except OSError as error:
+            # The broker may take space meanwhile.
+            if error.errno == errno.ENOSPC:
+                return False
+            raise
+        os.ftruncate(descriptor, size_bytes)
+        return True
+
+    with filler.open("ab") as file:
+        eventually("the disk is filled", lambda: resize(file.fileno()))
     return filler
 
 
