@@ -181,7 +181,7 @@ def test_an_only_replica_with_damage_and_an_outdated_chain_names_the_ways_out(fo
         (broker.folder / "data/history/retention.json").unlink(missing_ok=True)
         site.restart(broker)
         site.bucket("claim", "--yes")
-        eventually("it names the setting", lambda: "set ottla.outdated.replica.policy" in why(broker), 20)
+        eventually("it names the setting", lambda: "set ottla.outdated.replica.policy" in why(broker))
         eventually("it reports the stopped uploads", lambda: "must be rebuilt first" in broker.log)
         time.sleep(0.5)
         assert broker.log.count("must be rebuilt first") <= len(topics), "the warning is repeated"

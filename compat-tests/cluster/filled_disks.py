@@ -16,7 +16,7 @@ from disk_policy import create, page, read_all_and_commit, small_disk, start, va
 from former_leaders import lose, lose_records
 from load import flush
 from nodes import OTTLA, Cluster, Node, eventually, free_ports, pause, resume, tool
-from outcomes import require, require_root
+from outcomes import TimeLimit, require, require_root
 from replication import in_sync
 from runner import Schedule
 
@@ -62,6 +62,23 @@ def connected_producer(node: Node) -> Producer:
     return producer
 
 
+def send_into_filled_disk(node: Node, producer: Producer, size_bytes: int) -> None:
+    """The broker accepts the record only if it has not seen yet that the space is gone. It looks once a second."""
+
+    def note(error: KafkaError | None, _: Message) -> None:
+        if error and "writes wait until there is space" not in node.log:
+            raise TimeLimit(f"the broker has seen the full disk before the record: {error}")
+
+    # This has a record file of its own, and no next one is prepared. The broker looks at the space just after it.
+    producer.produce("burst", b"x" * 2 * MIB)
+    assert producer.flush(60) == 0
+    time.sleep(0.1)
+
+    record = b"x" * size_bytes
+    fill(node, 8 * MIB)
+    producer.produce("burst", record, on_delivery=note)
+
+
 def check_deletion_helps(node: Node) -> None:
     eventually("the deletion frees space", lambda: free_bytes(node) > 15 * MIB, 30)
     write(node, "orders", range(4, 8))
@@ -104,12 +121,8 @@ def test_filled_disk_lends_its_spare_space_to_an_accepted_record() -> None:
         node = cluster.nodes[1]
         write_topics(node)
         producer = connected_producer(node)
-        # This has a record file of its own, and no next one is prepared.
-        producer.produce("burst", b"x" * 2 * MIB)
-        assert producer.flush(60) == 0
 
-        fill(node, 8 * MIB)
-        producer.produce("burst", b"x" * (9 * MIB + MIB // 2))
+        send_into_filled_disk(node, producer, 9 * MIB + MIB // 2)
         assert producer.flush(20) == 0, "the record waits for space"
         assert tool("get-offsets", "--topic", "burst", node=node).strip() == "burst:0:3"
 
@@ -124,9 +137,12 @@ def test_filled_disk_asks_for_a_restart_if_an_accepted_record_cannot_fit() -> No
         write_topics(node)
         producer = connected_producer(node)
 
-        fill(node, 8 * MIB)
-        producer.produce("burst", b"x" * 20 * MIB)
-        eventually("the writer waits", lambda: "writes wait until there is space" in node.log, 30)
+        def writer_waits() -> bool:
+            producer.poll(0)
+            return "writes wait until there is space" in node.log
+
+        send_into_filled_disk(node, producer, 20 * MIB)
+        eventually("the writer waits", writer_waits, 30)
         eventually("/healthz names the way out", lambda: "restart the broker" in why_unhealthy(node), 30)
 
         tool("topics", "--delete", "--topic", "old", node=node, check=False)
@@ -203,7 +219,7 @@ def test_filled_disk_without_spare_space_names_the_way_out() -> None:
             return node.process.poll() is not None
 
         eventually("the spare space is used up", start_fails)
-        assert "stop other programs that fill it" in node.log.splitlines()[-1]
+        assert "stop other programs that fill it" in node.log.rpartition("ready took_ms")[2]
 
         take_all_space(node).unlink()
         cluster.restart(node)

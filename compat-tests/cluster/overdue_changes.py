@@ -70,7 +70,11 @@ def leader_and_followers(cluster: Cluster) -> list[Node]:
 
 def is_stopped(node: Node) -> bool:
     threads = pathlib.Path(f"/proc/{node.process.pid}/task").glob("*/status")
-    return all("State:\tT" in status.read_text() for status in threads)
+    try:
+        return all("State:\tT" in status.read_text() for status in threads)
+    except (FileNotFoundError, ProcessLookupError):
+        # A thread has just ended.
+        return False
 
 
 @contextlib.contextmanager
@@ -106,6 +110,7 @@ def test_an_overdue_change_is_not_undone_while_it_can_still_commit() -> None:
         assert stopped.stop() == 0
         apply_earlier_changes(node)
         pause(paused)
+        until("all its threads stand still", lambda: is_stopped(paused))
 
         assert change_retention(node, "records", "1000") == REQUEST_TIMED_OUT
         assert change_retention(node, "records", None) != 0, "the key counts as deleted, but the change that sets it can still commit"
