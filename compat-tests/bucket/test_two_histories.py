@@ -4,7 +4,7 @@ import pathlib
 import re
 import shutil
 
-from kit import COLD, Site, Topic, first_offset, number_of, same
+from kit import COLD, Site, Topic, first_offset, number_of, ottla, same, why
 from nodes import eventually
 from runner import Schedule
 from stores import FolderStore
@@ -154,3 +154,40 @@ def test_a_person_can_vouch_for_objects_that_a_hole_does_not_know(folder: Folder
         stays_unreadable(site, topic, 10)
         folder.put(newest, lost[newest])
         topic.check(range(KEPT, KEPT + 12))
+
+
+@Schedule(seconds=20)
+def test_a_rebuild_takes_no_unconfirmed_object_while_a_replica_does_not_answer(folder: FolderStore) -> None:
+    with Site(folder, outside=3) as site:
+        controller, leader, returning, gone = site.nodes.values()
+        topics = {other: site.create(f"with-{other.node_id}", COLD, replicas=f"2:{other.node_id}") for other in (returning, gone)}
+        for topic in topics.values():
+            fill(topic, KEPT, range(0, 2, 2))
+        ottla("store", "backup", site.folder / "backup", "--config", controller.write_properties())
+        for topic in topics.values():
+            fill(topic, KEPT, range(2, 6, 2))
+            topic.until_evicted(6)
+
+        for node in (returning, gone, leader):
+            same(node.stop(), 0)
+        controller.kill()
+        controller.empty()
+        (site.folder / "backup").rename(controller.folder / "data")
+        controller.start()
+        site.restart(leader)
+
+        def leads() -> bool:
+            site.tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", check=False)
+            return site.tool("topics", "--describe").count("Leader: 2") == len(topics)
+
+        eventually("the only running replica leads", leads)
+        site.bucket("claim", "--yes")
+        eventually("the leader says why it waits", lambda: "may know whether the object" in why(leader), 60)
+        for topic in topics.values():
+            topic.until_unreadable(2)
+
+        site.restart(returning)
+        topics[returning].check(range(KEPT, KEPT + 6))
+        eventually("it names the other broker", lambda: f"only broker {gone.node_id} may know whether" in why(leader), 60)
+        site.tool("cluster", "unregister", "--id", gone.node_id, "--force")
+        topics[gone].check(range(KEPT, KEPT + 6))

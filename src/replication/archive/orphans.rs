@@ -45,6 +45,8 @@ pub(super) struct Orphans {
     awaited: Vec<Segment>,
     /// Set if the usable ones are of a compacted log's ended chain. Objects with a lower number are outdated.
     ended_first_number: Option<u64>,
+    /// A usable one that nothing ties to this history. A replica with its offsets could still show that it is foreign.
+    pub unconfirmed: Option<Segment>,
 }
 
 impl Orphans {
@@ -196,7 +198,24 @@ impl Search<'_> {
         } else if self.was_compacted && !self.is_vouched_for {
             self.refuse_other_uploads(&orphans, &holes, &mut found);
         }
+
+        found.unconfirmed = self.first_unconfirmed(&orphans, &found.usable);
         Ok(found)
+    }
+
+    /// Only offsets that restored metadata has forgotten count. The repair of lost objects must not wait for anybody.
+    fn first_unconfirmed(&self, orphans: &[Orphan], usable: &[Segment]) -> Option<Segment> {
+        let known_end = self.chain.map_or(0, |chain| chain.end_offset());
+        let forgotten = known_end.max(self.offsets.start)..self.offsets.end;
+        let is_needed = |segment: &Segment| !forgotten.is_empty() && overlaps(segment, &forgotten);
+
+        // The garbage collector does not wait with the objects of an ended chain.
+        let is_ended = |segment: &Segment| self.chain.is_none() && segment.number < self.number;
+        if self.is_vouched_for || usable.iter().any(|one| is_needed(one) && is_ended(one)) {
+            return None;
+        }
+        let unknown = orphans.iter().filter(|orphan| orphan.standing == Standing::Unknown);
+        unknown.map(|orphan| orphan.segment).find(|segment| is_needed(segment) && usable.contains(segment))
     }
 
     fn kept_chain(&self) -> Option<Chain> {

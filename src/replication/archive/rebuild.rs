@@ -196,6 +196,14 @@ impl Rebuild<'_> {
         };
         let mut orphans = Box::pin(search.run(&mut self.copies)).await?;
 
+        // After the commit nobody would compare it again.
+        if let (Some(orphan), Some(replica)) = (orphans.unconfirmed, self.copies.unreached()) {
+            return Err(ArchiveError::Waits(format!(
+                "only broker {replica} may know whether the object {} is of a discarded history. Start that broker, move the partition away from it, or unregister it",
+                orphan.key(id)
+            )));
+        }
+
         for segment in orphans.usable.iter_mut().filter(|segment| segment.max_timestamp_ms < 0) {
             segment.max_timestamp_ms = self.archiver.clock.wall_ms();
         }
