@@ -63,8 +63,8 @@ impl PartitionLog {
         offset.map_err(|_| LogError::DamagedState { id: self.id(), what: "the end of the removed tombstones" })
     }
 
-    /// The end of a compacted part that [`Self::clean_end`] does not show: this replica has copied it, or mending has
-    /// made it dirty again. 0 if there is none. Blocks for an index read.
+    /// The end of a compacted part that [`Self::clean_end`] does not show: this replica has copied it, or a
+    /// mending, a backfill or a truncation has made it dirty again. 0 if there is none. Blocks for an index read.
     pub fn earlier_clean_end(&self) -> Result<i64, LogError> {
         let place = self.place();
         let rows = place.store.state_from(place.local_id, StateKind::Partition, EARLIER_CLEAN_END, 1)?;
@@ -78,6 +78,13 @@ impl PartitionLog {
     pub fn has_clean_end(&self) -> Result<bool, LogError> {
         let place = self.place();
         Ok(place.store.state(place.local_id, StateKind::Partition)?.iter().any(|(key, _)| key == CLEAN_END))
+    }
+
+    /// How far any replica is known to have compacted these records. 0 if none has. Blocks for an index read.
+    pub fn compacted_end(&self) -> Result<i64, LogError> {
+        // Not the clean end: that rises with the local start, also over records that nobody has compacted.
+        let own_end = self.stored_clean_end()?.unwrap_or(0);
+        Ok(own_end.max(self.earlier_clean_end()?))
     }
 
     /// [`clean_end_row`], and what keeps [`Self::purged_end`] as it is. Blocks for an index read.
@@ -94,20 +101,23 @@ impl PartitionLog {
     pub(super) fn dirty_again_rows(&self) -> Result<Vec<StateRow>, LogError> {
         let mut rows = self.clean_end_rows(None)?;
         if self.has_clean_end()? {
-            rows.push(earlier_clean_end_row(self.clean_end()?.max(self.earlier_clean_end()?)));
+            rows.push(earlier_clean_end_row(self.compacted_end()?));
         }
         Ok(rows)
     }
 
     /// The end of the compacted part. If the log was never compacted, this is its start. Blocks for an index read.
     pub fn clean_end(&self) -> Result<i64, LogError> {
+        Ok(self.stored_clean_end()?.unwrap_or(0).max(self.start_offset()))
+    }
+
+    fn stored_clean_end(&self) -> Result<Option<i64>, LogError> {
         let place = self.place();
         let rows = place.store.state(place.local_id, StateKind::Partition)?;
-        let (start, end) = (self.start_offset(), self.end_offset());
-        let Some((_, value)) = rows.iter().find(|(key, _)| key == CLEAN_END) else { return Ok(start) };
+        let Some((_, value)) = rows.iter().find(|(key, _)| key == CLEAN_END) else { return Ok(None) };
         let value = value.as_ref().try_into().map(i64::from_be_bytes);
         let offset = value.map_err(|_| LogError::DamagedState { id: self.id(), what: "the end of the clean part" })?;
         // Behind the log's end, the records that it stood for are lost.
-        Ok(if offset > end { start } else { offset.max(start) })
+        Ok(Some(offset).filter(|offset| *offset <= self.end_offset()))
     }
 }

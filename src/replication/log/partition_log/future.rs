@@ -304,7 +304,9 @@ impl FutureLog {
         }
         if let Some(prefix) = &self.prefix {
             changed.extend(prefix.rows.clone());
-            // Not earlier: appends and truncations move the log's own until the writes are held back.
+            // The prefix has old values. They must go before their tombstones do.
+            // Not earlier: appends and truncations move the log's own rows until the writes are held back.
+            changed.extend(self.log.dirty_again_rows()?);
             changed.push(purged_end_row(prefix.purged_end.max(self.log.purged_end()?)));
         }
         Ok(changed)

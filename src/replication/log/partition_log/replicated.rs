@@ -299,8 +299,7 @@ impl PartitionLog {
         // What comes in their place was never compacted.
         let clean_end = (self.clean_end()? > end_offset).then(|| compaction::clean_end_row(None));
         let purged_end = (self.purged_end()? > end_offset).then(|| compaction::purged_end_row(end_offset));
-        let earlier_end =
-            (self.earlier_clean_end()? > end_offset).then(|| compaction::earlier_clean_end_row(end_offset));
+        let earlier_end = (self.compacted_end()? > end_offset).then(|| compaction::earlier_clean_end_row(end_offset));
         let of_compaction = clean_end.into_iter().chain(purged_end).chain(earlier_end);
         let of_size = has_records.then(|| self.truncated_at_row(end_offset)).transpose()?;
         let of_damage = self.lost_batches_row_below(end_offset)?.into_iter().chain(row);

@@ -85,7 +85,9 @@ mod tests {
     use super::*;
     use crate::bucket::segment::{Link, Segment};
     use crate::config::TopicConfig;
+    use crate::log::compaction::CLEAN_END;
     use crate::protocol::record_batch::empty_batch;
+    use crate::replica::rows;
 
     fn tiered_to(end_offset: i64) -> Arc<Archive> {
         let segment = Segment { end_offset, ..Segment::default() };
@@ -132,6 +134,20 @@ mod tests {
 
         assert_eq!(partition.is_chain_outdated(&tiered_to(12)), Ok(false));
         assert_eq!(partition.is_chain_outdated(&tiered_to(5)), Ok(true));
+    }
+
+    #[tokio::test]
+    async fn a_truncation_keeps_what_is_left_of_the_own_clean_part() {
+        let (_store, partition) = fixture();
+        set_policy(&partition, false, false);
+        copy_gap(&partition, 0, 5).await;
+        copy_gap(&partition, 5, 10).await;
+        partition.log().store_rows(vec![rows::row(CLEAN_END, Some(10))]).unwrap();
+        partition.log().flush().await.unwrap();
+
+        partition.log().truncate(5).await.unwrap();
+        assert_eq!(partition.is_chain_outdated(&tiered_to(3)), Ok(true));
+        assert_eq!(partition.is_chain_outdated(&tiered_to(5)), Ok(false));
     }
 
     #[tokio::test]

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Content, FutureLog, last_batch, parts, submit};
-use crate::log::compaction::clean_end_row;
 use crate::log::transactions::AbortedTransaction;
 use crate::log::{LogError, PartitionLog};
 use crate::protocol::end_marker::EndMarker;
@@ -119,9 +118,6 @@ impl Backfill {
             prefix.rows.push(StateRow { kind: StateKind::AbortedTransaction, key, value: Some(value) });
         }
         prefix.rows.push(super::super::evicted::row(copy.log.undeleted_from()..prefix.start_offset));
-
-        // The prefix has old values. They must go before their tombstones do.
-        prefix.rows.push(clean_end_row(None));
 
         let local_id = copy.place.local_id;
         let start = Write::SetLogStart { local_id, log_start_offset: prefix.start_offset, state: Vec::new() };
