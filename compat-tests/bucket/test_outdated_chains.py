@@ -40,24 +40,27 @@ def hand_over(site: Site, topic: Topic, leader: Node, follower: Node) -> None:
     eventually(f"node {leader.node_id} leads", leads)
 
 
-def upload_from_backup(site: Site, compacted: Node, restored: Node, copies_anew: bool = False) -> Topic:
-    """`restored` leads, and has uploaded the deleted key, but not its tombstone. `compacted` has neither."""
+def upload_from_backup(site: Site, compacted: Node, restored: Node, copied_under: str = "") -> Topic:
+    """`restored` leads, and has uploaded the deleted key, but not its tombstone. `compacted` has neither.
+
+    With `copied_under`, the topic gets this setting, and then `compacted` copies the log anew.
+    """
     replicas = {compacted.node_id, restored.node_id}
     config = NOT_YET_COMPACTED | {"remote.storage.enable": "false", "segment.bytes": MIB}
     topic = site.create("table", config, replicas=f"{compacted.node_id}:{restored.node_id}")
     topic.write(range(RECORDS), keys=1000)
     delete(topic, b"0")
-    if copies_anew:
+    if copied_under:
         # A copy takes the batch after a gap for compacted too, and would not let a shorter backup go on.
         topic.write([RECORDS + 1], keys=1000)
     same(restored.stop(), 0)
     backup = shutil.copytree(restored.folder / "data", site.folder / "backup")
     site.restart(restored)
     purge_first_key(site, topic)
-    if copies_anew:
+    if copied_under:
         hand_over(site, topic, restored, compacted)
         purge_first_key(site, topic)
-        site.alter(topic, "min.compaction.lag.ms=600000")
+        site.alter(topic, copied_under)
         same(compacted.stop(), 0)
         compacted.empty()
         site.restart(compacted)
@@ -87,15 +90,24 @@ def test_a_leader_does_not_continue_the_upload_of_a_replica_that_has_compacted_l
         check_only_first_key_is_gone(topic)
 
 
-@Schedule(seconds=20)
-def test_a_leader_that_has_only_copied_the_compacted_log_replaces_an_outdated_chain(folder: FolderStore) -> None:
+def check_copy_replaces_outdated_chain(folder: FolderStore, copied_under: str) -> None:
     with Site(folder, outside=2) as site:
         _, copied, restored = site.nodes.values()
-        topic = upload_from_backup(site, copied, restored, copies_anew=True)
+        topic = upload_from_backup(site, copied, restored, copied_under)
         hand_over(site, topic, copied, restored)
 
         write_and_evict(site, topic)
         check_only_first_key_is_gone(topic)
+
+
+@Schedule(seconds=20)
+def test_a_leader_that_has_only_copied_the_compacted_log_replaces_an_outdated_chain(folder: FolderStore) -> None:
+    check_copy_replaces_outdated_chain(folder, "min.compaction.lag.ms=600000")
+
+
+@Schedule(seconds=20)
+def test_a_leader_that_has_copied_the_log_after_compaction_has_ended_replaces_an_outdated_chain(folder: FolderStore) -> None:
+    check_copy_replaces_outdated_chain(folder, "cleanup.policy=delete")
 
 
 @Schedule(seconds=20)

@@ -144,6 +144,9 @@ def test_a_repaired_replica_and_its_copy_get_their_records_from_a_former_replica
         check_hole_is_passed(controller)
         reassign(controller, "--execute", [2, 1])
         until_described(controller, r"\tReplicas: 2,1\t")
+        # Its note of the hole must be as durable as the records around it.
+        controller.kill()
+        cluster.restart(controller)
 
         cluster.restart(dead)
         reassign(controller, "--execute", [2, 1, 3])

@@ -44,6 +44,7 @@ tags! {
     ProducerTraces = 20_071,
     OpenAt = 20_073,
     DeletedBatches = 20_074,
+    GapCauses = 20_075,
     DescribeNodes = 20_080,
     MayRestart = 20_081,
     ChangeNodes = 20_082,

@@ -32,6 +32,7 @@ use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::{BatchView, Batches, TimestampType, stamp};
 use crate::replica::Partition;
 use crate::replica::archiving::Work;
+use crate::replica::gap_causes::GapCauses;
 use crate::replica::handover::verify_objects;
 use crate::replica::truncated::{save_acknowledged, save_unarchived};
 use crate::types::task::JoinSet;
@@ -549,7 +550,7 @@ fn has_written_across_loss(
 }
 
 async fn append(partition: &Partition, batches: &Bytes, leader_epoch: LeaderEpoch) -> Result<(), ArchiveError> {
-    let written = partition.queue_replicated(batches, leader_epoch, || 0)?;
+    let written = partition.queue_replicated(batches, leader_epoch, GapCauses::UNKNOWN, || 0)?;
     partition.log().write_queued();
     Ok(written.done().await?)
 }

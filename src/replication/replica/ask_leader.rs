@@ -1,7 +1,6 @@
-//! A follower's calls to its leader, before it drops records. What it must know afterwards is not in its own log.
+//! A follower's calls to its leader, before it drops records or copies a gap. What it must know afterwards is not in its own log.
 
 use kafka_protocol::ResponseError;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 use tracing::warn;
@@ -10,7 +9,7 @@ use super::leaders::Leaders;
 use super::{Partition, ReplicaManager};
 use crate::client::calls::{self, Call, CallError};
 use crate::cluster::ApiError;
-use crate::log::{LogError, PartitionLog};
+use crate::log::LogError;
 use crate::types::blocking::may_block;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
@@ -20,7 +19,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// `None` if the leader has an older version, which does not know the call.
 ///
 /// # Errors
-/// `Truncating` if the leader does not answer. Then the follower removes nothing, and asks again.
+/// `Truncating` if the leader does not answer. Then the follower changes nothing, and asks again.
 pub(super) async fn ask<C: Call>(
     leaders: &dyn Leaders,
     partition: &Partition,
@@ -38,7 +37,7 @@ pub(super) async fn ask<C: Call>(
 
     let answer = timeout(ANSWER_WITHIN, answer).await.unwrap_or_else(|elapsed| Err(elapsed.to_string()));
     answer.map_err(|why| {
-        warn!(topic = %partition.topic(), partition = partition.id().partition, why, "cannot ask the leader about producers and transactions before records are removed; trying again");
+        warn!(topic = %partition.topic(), partition = partition.id().partition, why, question = ?C::TAG, "cannot ask the leader before records are removed or a gap is copied; trying again");
         LogError::Truncating(partition.id())
     })
 }
@@ -48,11 +47,10 @@ pub(super) fn answer<T>(
     replicas: &ReplicaManager,
     id: TopicIdPartition,
     leader_epoch: LeaderEpoch,
-    read: impl FnOnce(&Arc<PartitionLog>) -> Result<T, LogError>,
+    read: impl FnOnce(&Partition) -> Result<T, LogError>,
 ) -> Result<T, ApiError> {
     let led = replicas.partition(id.topic_id, id.partition).filter(|one| one.check_leader(leader_epoch).is_ok());
     let partition = led.ok_or_else(|| ApiError::bare(ResponseError::NotLeaderOrFollower))?;
 
-    may_block(|| read(partition.log()))
-        .map_err(|error| ApiError::new(ResponseError::KafkaStorageError, error.to_string()))
+    may_block(|| read(&partition)).map_err(|error| ApiError::new(ResponseError::KafkaStorageError, error.to_string()))
 }

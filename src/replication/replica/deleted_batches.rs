@@ -36,8 +36,8 @@ impl Call for DeletedBatches {
 
 pub fn answer(replicas: &ReplicaManager, question: DeletedBatches) -> Result<Vec<EncodedProducer>, ApiError> {
     let DeletedBatches { id, leader_epoch, start_offset, below_offset } = question;
-    let producers = ask_leader::answer(replicas, id, leader_epoch, |log| {
-        log.producers_before(start_offset, below_offset.unwrap_or(i64::MAX), PRODUCERS_PER_PAGE)
+    let producers = ask_leader::answer(replicas, id, leader_epoch, |partition| {
+        partition.log().producers_before(start_offset, below_offset.unwrap_or(i64::MAX), PRODUCERS_PER_PAGE)
     })?;
     Ok(producers.into_iter().map(|(id, entry)| (id, entry.encode().to_vec())).collect())
 }

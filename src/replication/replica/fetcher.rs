@@ -21,6 +21,7 @@ use uuid::Uuid;
 
 use self::checks::{Check, NEXT_SLICE};
 use super::followers::LEADER_WENT_BACK;
+use super::gap_causes::{self, GapCauses};
 use super::leaders::{LeaderConnection, LeaderError};
 use super::partition::{LeaderLog, Location, Partition, ReplicaError};
 use super::replicator::Replicator;
@@ -48,6 +49,9 @@ const GATHER: Duration = Duration::from_millis(1);
 
 /// If an answer is later than this, its connection may be broken.
 const LATE: Duration = Duration::from_millis(100);
+
+/// How long questions about gaps may delay the other partitions. No further one begins after that.
+const GAP_QUESTIONS_FOR: Duration = Duration::from_millis(100);
 
 /// The partitions that a fetcher copies.
 #[derive(Default)]
@@ -101,6 +105,8 @@ struct Followed {
     /// Before the next attempt to compare.
     check_pause: Duration,
     is_first_answer: bool,
+    /// What the leader has last said.
+    gap_causes: Option<GapCauses>,
 }
 
 /// What a partition does after an answer.
@@ -268,6 +274,7 @@ impl Session {
                 check: Check::Passed,
                 check_pause: NEXT_SLICE,
                 is_first_answer: false,
+                gap_causes: None,
             };
             (partition.id(), followed)
         });
@@ -434,10 +441,36 @@ impl Session {
         }
     }
 
+    /// Drops the records of a partition if they have a gap, and the leader does not say why.
+    async fn ask_about_gaps(
+        &mut self,
+        answers: impl Iterator<Item = (Uuid, PartitionData)>,
+        replicator: &Replicator,
+    ) -> Vec<(Uuid, PartitionData)> {
+        let mut answers: Vec<_> = answers.collect();
+        let mut deadline = None;
+        for (topic_id, data) in &mut answers {
+            let id = TopicIdPartition { topic_id: *topic_id, partition: data.partition_index };
+            let Some(followed) = self.followed.get_mut(&id).filter(|one| one.meets_unexplained_gap(data)) else {
+                continue;
+            };
+            let has_time = Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + GAP_QUESTIONS_FOR);
+            followed.gap_causes = match has_time {
+                true => gap_causes::ask(&*replicator.leaders, &followed.partition, followed.leader_epoch).await.ok(),
+                false => None,
+            };
+            if followed.gap_causes.is_none() {
+                data.error_code = ResponseError::ReplicaNotAvailable.code();
+            }
+        }
+        answers
+    }
+
     /// Takes over an answer, and waits until its records are written.
     async fn take(&mut self, answers: impl Iterator<Item = (Uuid, PartitionData)>, replicator: &Replicator) {
         let longest_pause = replicator.options.fetch_backoff;
         let mut begun: Vec<(TopicIdPartition, PartitionData, Result<Option<OffsetWait>, ReplicaError>)> = Vec::new();
+        let answers = self.ask_about_gaps(answers, replicator).await;
         // All records are queued before the first wait, so that the store writes them together.
         for (topic_id, mut data) in answers {
             let id = TopicIdPartition { topic_id, partition: data.partition_index };
@@ -569,12 +602,23 @@ fn first_epoch(records: Option<&Bytes>, data: &PartitionData) -> Option<LeaderEp
 }
 
 impl Followed {
+    fn meets_unexplained_gap(&self, data: &PartitionData) -> bool {
+        let Some(records) = data.records.as_ref().filter(|records| !records.is_empty()) else { return false };
+        let is_taken = data.error_code == 0 && !self.has_gap && self.check == Check::Passed;
+        // The leader may have compacted further since its last answer.
+        let explained_end = self.gap_causes.map(|causes| causes.holes_from);
+        is_taken
+            && gap_causes::end_of_gaps(records, self.asked_from) > explained_end
+            && !self.partition.config().cleanup_compact
+    }
+
     fn append(&self, records: &Bytes, replicator: &Replicator) -> Result<OffsetWait, ReplicaError> {
         let others_in_sync = || others_in_sync(&self.partition, replicator);
         let room = replicator.replicas.check_room_to_copy(&self.partition, || replicator.cluster.image());
         room.map_err(|error| ReplicaError::Log(error.into()))?;
 
-        let written = self.partition.queue_replicated(records, self.leader_epoch, others_in_sync)?;
+        let gap_causes = self.gap_causes.unwrap_or(GapCauses::UNKNOWN);
+        let written = self.partition.queue_replicated(records, self.leader_epoch, gap_causes, others_in_sync)?;
         if self.partition.is_catching_up()
             && let Some(directory) = replicator.replicas.space().directory_of(&self.partition)
         {

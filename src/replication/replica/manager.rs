@@ -521,7 +521,7 @@ impl ReplicaManager {
         }
         wanted.apply_state(&partition);
         self.partitions.write().insert(row.id, Arc::clone(&partition));
-        if partition.gap().is_some() {
+        if partition.needs_mender() {
             // The mender finds the partition only now.
             self.pending_changes.mend.add(row.id);
         }

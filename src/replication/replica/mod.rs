@@ -15,6 +15,7 @@ pub mod deleted_batches;
 pub mod draining;
 mod fetcher;
 pub mod followers;
+pub mod gap_causes;
 mod gathered;
 pub(crate) mod handover;
 mod in_sync;

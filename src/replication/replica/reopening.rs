@@ -44,7 +44,8 @@ impl Call for OpenAt {
 
 pub fn answer(replicas: &ReplicaManager, question: OpenAt) -> Result<OpenAtAnswer, ApiError> {
     let OpenAt { id, leader_epoch, offset, last_epoch } = question;
-    ask_leader::answer(replicas, id, leader_epoch, |log| {
+    ask_leader::answer(replicas, id, leader_epoch, |partition| {
+        let log = partition.log();
         match last_epoch.map(|last_epoch| log.diverging_epoch(last_epoch, offset)) {
             Some(Ok(Some((epoch, end_offset)))) => Ok(OpenAtAnswer::Diverges { epoch, end_offset }),
             // Below its start, the log knows no epochs. The follower starts over then.

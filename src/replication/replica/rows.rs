@@ -29,6 +29,9 @@ pub const HIGH_WATERMARK: &[u8] = b"high-watermark";
 pub const GAP: &[u8] = crate::store::check::GAP;
 /// Replaces [`GAP`] for the holes that no replica could fill, and says who was asked (`partition/given_up.rs`).
 pub const GIVEN_UP: &[u8] = b"given-up";
+/// Holes that came from the leader, until they are part of [`GIVEN_UP`]. Their description follows in the key, so that
+/// the fetcher and the mender never overwrite each other's rows.
+pub const COPIED_HOLES: &[u8] = b"copied-holes";
 /// Set if the log may have been longer before the repair.
 pub const LOST_END: &[u8] = crate::store::check::LOST_END;
 /// Replaces [`GAP`] in `__transaction_state` if no other replica could fill it: records below this offset may be lost for good.
@@ -67,9 +70,14 @@ pub fn row(name: &'static [u8], number: Option<i64>) -> StateRow {
     StateRow { kind: StateKind::Partition, key: Bytes::from_static(name), value }
 }
 
+/// One of several rows with this name. `None` deletes it.
+pub fn with_suffix(name: &'static [u8], suffix: &[u8], number: Option<i64>) -> StateRow {
+    StateRow { key: [name, suffix].concat().into(), ..row(name, number) }
+}
+
 /// `None` deletes the row.
 pub fn follows_replica(broker: BrokerId, from_offset: Option<i64>) -> StateRow {
-    StateRow { key: [FOLLOWS_REPLICA, &broker.to_be_bytes()].concat().into(), ..row(FOLLOWS_REPLICA, from_offset) }
+    with_suffix(FOLLOWS_REPLICA, &broker.to_be_bytes(), from_offset)
 }
 
 pub struct Rows(Vec<(Bytes, Bytes)>);
@@ -109,6 +117,11 @@ impl Rows {
             let broker = BrokerId::from_be_bytes(key.strip_prefix(FOLLOWS_REPLICA)?.try_into().ok()?);
             Some((broker, self.number(key)?))
         })
+    }
+
+    /// What [`with_suffix`] has stored.
+    pub fn suffixes(&self, name: &'static [u8]) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().filter_map(move |(key, _)| key.strip_prefix(name))
     }
 
     pub fn number(&self, name: &[u8]) -> Option<i64> {

@@ -25,7 +25,7 @@ use crate::replica::followers::FollowerFetch;
 use crate::replica::leaders::{LeaderConnection, LeaderError, LeaderFuture, Leaders};
 use crate::replica::mender::{MENDER_ID, REPORTS_LOST_OBJECT};
 use crate::replica::partition::{Location, ReplicaError};
-use crate::replica::{deleted_batches, reopening};
+use crate::replica::{deleted_batches, gap_causes, reopening};
 use crate::types::BrokerId;
 
 /// How often a leader looks for new records.
@@ -125,6 +125,7 @@ impl Leaders for Network {
             let answer = async {
                 answer_call(&request, |question| reopening::answer(replicas, question))
                     .or_else(|| answer_call(&request, |question| deleted_batches::answer(replicas, question)))
+                    .or_else(|| answer_call(&request, |question| gap_causes::answer(replicas, question)))
                     .expect("a call that followers make")
             };
             let response = process.life.run(answer).await;

@@ -32,12 +32,14 @@ pub struct Copying {
     pub may_use_reserve: bool,
     /// Below this offset, missing records count as compacted away. See [`PartitionLog::earlier_clean_end`].
     pub compacted_below: i64,
+    /// Notes the holes among them. It is stored with them too.
+    pub holes_row: Option<StateRow>,
 }
 
 impl Copying {
     /// Without a sync, for batches that nobody has compacted.
     pub fn with(row: StateRow) -> Self {
-        Self { row, flush_messages: i64::MAX, may_use_reserve: false, compacted_below: 0 }
+        Self { row, flush_messages: i64::MAX, may_use_reserve: false, compacted_below: 0, holes_row: None }
     }
 }
 
@@ -179,6 +181,7 @@ impl PartitionLog {
         let mut rows = changes.begin(self, first.leader_epoch, true);
         rows.extend(state_rows(loaded.unsaved_epochs.clone()));
         rows.push(copying.row.clone());
+        rows.extend(copying.holes_row.clone());
         if let Some(compacted_end) = part.compacted_end(state.next_offset) {
             // What is missing may have been a tombstone, a marker or the start of an epoch.
             rows.push(compaction::purged_end_row(compacted_end));

@@ -4,20 +4,19 @@
 //!
 //! Compacted logs are left out: their holes look like the gaps of compaction, and a returned value may be a deleted one.
 
-use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{ASKS_IF_COMPACTED, ASKS_IF_STABLE, Answer, Attempt};
+use super::{ASKS_IF_STABLE, Answer, Attempt};
 use crate::cluster::PartitionState;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, Patch};
 use crate::replica::partition::{GivenUp, ReplicaError};
 use crate::replica::replicator::Replicator;
-use crate::store::Health;
+use crate::store::{Health, StateRow};
 use crate::types::BrokerId;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -65,31 +64,18 @@ impl Attempt<'_> {
         self.add_given_up(GivenUp { offsets: from_offset..patch.offsets.end, asked, is_copied: false }).await
     }
 
-    pub(super) async fn store_copied_holes(&mut self) -> Result<(), LogError> {
-        let Some(holes) = self.partition.take_copied_holes() else { return Ok(()) };
-        for sender in &holes.asked {
-            match self.may_have_compacted(*sender, holes.offsets.start).await {
-                Some(false) => {}
-                None if self.others.contains(sender) => {
-                    // The next attempt asks again.
-                    self.partition.add_copied_holes(holes.clone());
-                    return Ok(());
-                }
-                Some(true) | None => return Ok(()),
-            }
-        }
-        self.add_given_up(holes.clone()).await.inspect_err(|_| self.partition.add_copied_holes(holes))
-    }
+    pub(super) async fn store_copied_holes(&self) -> Result<(), LogError> {
+        let copied = self.partition.copied_holes();
+        let Some(joined) = copied.iter().cloned().reduce(|all, one| all.join(Some(&one))) else { return Ok(()) };
+        let given_up = joined.join(self.partition.given_up().as_ref());
 
-    /// The metadata do not say that of a topic whose compaction has ended under 0.2.0. `None` if the source does not
-    /// tell it now.
-    async fn may_have_compacted(&mut self, source: BrokerId, offset: i64) -> Option<bool> {
-        let wanted = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(ASKS_IF_COMPACTED);
-        match ResponseError::try_from_code(self.connections.fetch(source, wanted).await?.error_code) {
-            Some(ResponseError::CorruptMessage) => Some(false),
-            None | Some(ResponseError::OffsetOutOfRange) => Some(true),
-            Some(_) => None,
-        }
+        // Their rows may still be queued. One change replaces them, so a crash leaves either them or the joined row.
+        self.partition.log().flush().await?;
+        let deletions = copied.iter().map(|holes| StateRow { value: None, ..holes.copied_row() });
+        self.store_rows(deletions.chain([given_up.row()]).collect()).await?;
+        self.partition.set_given_up(Some(given_up));
+        self.partition.forget_copied_holes(&copied);
+        Ok(())
     }
 
     async fn add_given_up(&self, holes: GivenUp) -> Result<(), LogError> {

@@ -51,8 +51,8 @@ pub struct Damage {
     pub(super) asked_for_lost: Vec<BrokerId>,
     /// Holes that no replica could fill. They are no gap.
     pub(super) given_up: Option<GivenUp>,
-    /// Such holes that came from the leader, until the mender has stored them.
-    pub(super) copied_holes: Option<GivenUp>,
+    /// Such holes that came from the leader, until the mender has added them to those.
+    pub(super) copied_holes: Vec<GivenUp>,
     /// Whether a repair has cut records out. Unlike damaged ones, they are missing without an error.
     pub has_holes: bool,
     /// Whether the archive has given records to this log. If it is compacted, their tombstones must follow from there.
@@ -216,6 +216,7 @@ impl Partition {
         if let Some(given_up) = rows.bytes(rows::GIVEN_UP).and_then(GivenUp::parse) {
             self.set_given_up(Some(given_up));
         }
+        self.resume_copied_holes(rows);
         if let Some(offset) = rows.number(rows::GAP) {
             self.change_damage(|damage| {
                 damage.check_from(offset);
@@ -373,7 +374,7 @@ impl Partition {
         self.change_damage(|damage| {
             let has_work = damage.gap().is_some()
                 || damage.wants_lost
-                || damage.copied_holes.is_some()
+                || !damage.copied_holes.is_empty()
                 || damage.lacks_tombstones_below.is_some();
             damage.has_mender = has_work && !self.is_gone();
             !damage.has_mender
@@ -478,6 +479,10 @@ impl Partition {
     pub(super) fn want_lost(&self) {
         self.change_damage(|damage| damage.wants_lost = true);
         self.pending_changes.mend.add(self.id());
+    }
+
+    pub(in crate::replica) fn needs_mender(&self) -> bool {
+        self.gap().is_some() || self.look_at_damage(|damage| damage.wants_lost)
     }
 
     /// The lost records, if somebody has wanted them since the last call.

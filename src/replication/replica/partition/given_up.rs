@@ -7,8 +7,10 @@ use std::ops::Range;
 use tracing::warn;
 
 use super::{Partition, rows};
+use crate::log::LogError;
 use crate::log::patch::is_stand_in;
 use crate::protocol::record_batch::Batches;
+use crate::replica::gap_causes::GapCauses;
 use crate::store::StateRow;
 use crate::types::BrokerId;
 
@@ -32,12 +34,21 @@ impl GivenUp {
     }
 
     pub fn row(&self) -> StateRow {
+        StateRow { value: Some(self.encode().into()), ..rows::row(rows::GIVEN_UP, None) }
+    }
+
+    /// See [`rows::COPIED_HOLES`].
+    pub fn copied_row(&self) -> StateRow {
+        rows::with_suffix(rows::COPIED_HOLES, &self.encode(), Some(1))
+    }
+
+    fn encode(&self) -> Vec<u8> {
         let mut value = Vec::new();
         value.put_i64(self.offsets.start);
         value.put_i64(self.offsets.end);
         value.put_u8(self.is_copied.into());
         self.asked.iter().for_each(|id| value.put_i32(*id));
-        StateRow { value: Some(value.into()), ..rows::row(rows::GIVEN_UP, None) }
+        value
     }
 
     pub(super) fn parse(mut value: &[u8]) -> Option<Self> {
@@ -70,6 +81,7 @@ impl Partition {
             }
         };
 
+        self.resume_copied_holes(&rows);
         let noted = rows.bytes(rows::GIVEN_UP).and_then(GivenUp::parse);
         let unsearched = rows.number(rows::GAP).filter(|_| self.gap().is_none());
         let repaired = unsearched.map(|from| GivenUp {
@@ -102,41 +114,101 @@ impl Partition {
         }
     }
 
-    /// A follower copies the holes that its leader has given up. `from_offset` is where the log ended before `records`.
-    pub(super) fn note_copied_holes(&self, from_offset: i64, records: &Bytes, leader: BrokerId) {
+    /// What this leader tells a follower about the gaps in its log. Blocks.
+    pub(in crate::replica) fn gap_causes(&self) -> Result<GapCauses, LogError> {
+        let (compacted_end, purged_end) = (self.log.compacted_end()?, self.log.purged_end()?);
+        // Each copied gap raises the purged end, so only these notes show that one is a hole.
+        let first_hole = self.look_at_damage(|damage| {
+            damage.given_up.iter().chain(&damage.copied_holes).map(|holes| holes.offsets.start).min()
+        });
+        let holes_from = purged_end.min(first_hole.unwrap_or(i64::MAX)).max(compacted_end);
+        Ok(GapCauses { purged_end: purged_end.min(compacted_end), holes_from })
+    }
+
+    /// A follower copies the holes that its leader has given up. Call it before the append.
+    pub(super) fn holes_among(&self, records: &Bytes, holes_from: i64, leader: BrokerId) -> Option<GivenUp> {
         let config = self.config.load();
-        if config.cleanup_compact || config.was_compacted {
-            return;
+        if holes_from == i64::MAX || config.cleanup_compact || config.was_compacted {
+            return None;
         }
 
-        let mut next_offset = from_offset;
+        let mut next_offset = self.log.next_offset();
+        let mut offsets: Option<Range<i64>> = None;
         for batch in Batches::new(records).map_while(Result::ok) {
             let end_offset = batch.header.last_offset() + 1;
-            if batch.header.base_offset > next_offset || is_stand_in(&batch.header) {
+            let is_hole = batch.header.base_offset > next_offset || is_stand_in(&batch.header);
+            if is_hole && next_offset >= holes_from {
                 // With the batch behind it, which may be a stand-in.
-                self.add_copied_holes(GivenUp {
-                    offsets: next_offset..end_offset,
-                    asked: [leader].into(),
-                    is_copied: true,
-                });
+                offsets = Some(offsets.map_or(next_offset, |known| known.start)..end_offset);
             }
             next_offset = next_offset.max(end_offset);
         }
+        offsets.map(|offsets| GivenUp { offsets, asked: [leader].into(), is_copied: true })
     }
 
-    pub(in crate::replica) fn add_copied_holes(&self, holes: GivenUp) {
-        self.change_damage(|damage| damage.copied_holes = Some(holes.join(damage.copied_holes.as_ref())));
-        self.want_lost();
+    pub(super) fn resume_copied_holes(&self, rows: &rows::Rows) {
+        self.add_copied_holes(rows.suffixes(rows::COPIED_HOLES).filter_map(GivenUp::parse));
     }
 
-    pub(in crate::replica) fn take_copied_holes(&self) -> Option<GivenUp> {
-        self.change_damage(|damage| damage.copied_holes.take())
+    pub(super) fn add_copied_holes(&self, all: impl IntoIterator<Item = GivenUp>) {
+        for holes in all {
+            self.change_damage(|damage| {
+                if !damage.copied_holes.contains(&holes) {
+                    damage.copied_holes.push(holes);
+                }
+            });
+            self.want_lost();
+        }
+    }
+
+    pub(in crate::replica) fn copied_holes(&self) -> Vec<GivenUp> {
+        self.look_at_damage(|damage| damage.copied_holes.clone())
+    }
+
+    /// Call it when the given-up holes include these.
+    pub(in crate::replica) fn forget_copied_holes(&self, stored: &[GivenUp]) {
+        self.change_damage(|damage| damage.copied_holes.retain(|holes| !stored.contains(holes)));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::tests::{fixture, led_by, open};
     use super::*;
+    use crate::protocol::record_batch::empty_batch;
+
+    const LEADER: BrokerId = 3;
+
+    /// The log is empty, so the offsets below 10 are a gap.
+    async fn copy_gap(partition: &Partition, causes: GapCauses) {
+        partition.set_leadership(&led_by(LEADER, 0, 3, 3));
+        let written = partition.queue_replicated(&empty_batch(10, 10, 0), 0, causes, || 2).unwrap();
+        partition.log().write_queued();
+        written.done().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_copied_hole_is_known_after_a_restart_and_is_passed_on_as_one() {
+        let (store, partition) = fixture();
+        let causes = GapCauses { purged_end: 0, holes_from: 0 };
+        copy_gap(&partition, causes).await;
+
+        let restarted = open(&store);
+        assert_eq!(restarted.find_gap(), None);
+        assert_eq!(restarted.copied_holes(), [GivenUp { offsets: 0..11, asked: [LEADER].into(), is_copied: true }]);
+        assert_eq!(restarted.gap_causes(), Ok(causes));
+    }
+
+    #[tokio::test]
+    async fn a_gap_that_may_be_from_compaction_is_no_hole() {
+        for (told, purged_end) in [(GapCauses { purged_end: 11, holes_from: 11 }, 11), (GapCauses::UNKNOWN, 0)] {
+            let (_store, partition) = fixture();
+            copy_gap(&partition, told).await;
+
+            assert_eq!(partition.copied_holes(), []);
+            assert_eq!(partition.gap_causes(), Ok(GapCauses { purged_end, holes_from: 11 }));
+        }
+    }
 
     #[test]
     fn joined_holes_are_stored_with_the_replicas_that_were_asked_for_all() {

@@ -45,8 +45,8 @@ impl Partition {
         Ok(self.log.clean_end()?.max(self.log.earlier_clean_end()?))
     }
 
-    /// Below this offset, compaction may have left the gaps that a follower copies now. The log notes that, because
-    /// restored metadata cannot tell it later.
+    /// Below this offset, the metadata say that compaction may have left the gaps that a follower copies now. The log
+    /// notes that, because restored metadata cannot tell it later. The leader may know more (`../gap_causes.rs`).
     pub(super) fn compacted_below(&self) -> i64 {
         if self.is_tiered() {
             // Nobody compacts a tiered log, so later gaps are from a repair.

@@ -8,13 +8,14 @@ use std::time::Duration;
 use tracing::info;
 
 use super::recovery::RECOVERY_CHECK;
-use super::{Leadership, Partition, ReplicaError, rows};
+use super::{GivenUp, Leadership, Partition, ReplicaError, rows};
 use crate::log::LogError;
 use crate::log::partition_log::{Copying, History};
 use crate::log::removal::Reason;
 use crate::protocol::record_batch::{BatchView, Batches};
 use crate::replica::deleted_batches;
 use crate::replica::followers::{Awaited, FollowerFetch, Followers};
+use crate::replica::gap_causes::GapCauses;
 use crate::replica::leaders::Leaders;
 use crate::replica::reopening;
 use crate::replica::stalls;
@@ -291,6 +292,7 @@ impl Partition {
         &self,
         records: &Bytes,
         leader_epoch: LeaderEpoch,
+        gap_causes: GapCauses,
         others_in_sync: impl FnOnce() -> usize,
     ) -> Result<OffsetWait, ReplicaError> {
         let unchanged = self.check_follower(leader_epoch)?;
@@ -299,8 +301,10 @@ impl Partition {
         let flush_messages = if takes_over && self.sync_sole_replica { 1 } else { self.config.load().flush_messages };
         let (replicas, leader) = (unchanged.replicas, unchanged.leader);
         self.tail_source.store(leader, Ordering::Relaxed);
-        let from_offset = self.log.next_offset();
-        let copying = Copying { row, flush_messages, may_use_reserve: false, compacted_below: self.compacted_below() };
+        let holes = self.holes_among(records, gap_causes.holes_from, leader);
+        let compacted_below = self.compacted_below().max(gap_causes.purged_end);
+        let holes_row = holes.as_ref().map(GivenUp::copied_row);
+        let copying = Copying { row, flush_messages, may_use_reserve: false, compacted_below, holes_row };
         let mut appended = self.log.append_replicated(records, &copying);
         if let Err(LogError::Store(StoreError::LowSpace { free_bytes, needed_bytes })) = appended {
             let is_needed = others_in_sync() < self.min_in_sync().min(replicas);
@@ -309,8 +313,9 @@ impl Partition {
             }
         }
         drop(unchanged);
+        // Also after an error: the first batches may be queued.
+        self.add_copied_holes(holes.filter(|holes| holes.offsets.start < self.log.next_offset()));
         let end_offset = appended.inspect_err(|error| self.leave_if_refused(error, replicas))?;
-        self.note_copied_holes(from_offset, records, leader);
         self.metrics.copied_in(records.len() as u64);
         self.arrival.count(self.broker_id, records.len() as u64);
         if self.listed.as_follower.load(Ordering::Relaxed) {
@@ -339,7 +344,7 @@ impl Partition {
 
     #[cfg(any(test, feature = "testing"))]
     pub fn append_replicated(&self, records: &Bytes, leader_epoch: LeaderEpoch) -> Result<OffsetWait, ReplicaError> {
-        let queued = self.queue_replicated(records, leader_epoch, || usize::MAX);
+        let queued = self.queue_replicated(records, leader_epoch, GapCauses::UNKNOWN, || usize::MAX);
         self.log.write_queued();
         queued
     }

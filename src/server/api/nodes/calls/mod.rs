@@ -23,7 +23,7 @@ use crate::client::calls::{self, Call, CallError, Tag};
 use crate::cluster::ApiError;
 use crate::replica::compactor::clean_ends;
 use crate::replica::confirmed_time::{self, SeenJumps, WallTime};
-use crate::replica::{deleted_batches, reopening, scrub};
+use crate::replica::{deleted_batches, gap_causes, reopening, scrub};
 use incoming::Incoming;
 
 /// A function gets its request only from [`Incoming`], which checks the right and forwards the call first.
@@ -53,6 +53,7 @@ async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: B
         Tag::ProducerTraces => call.answer(|request| broker.transactions.markers.traces(request)).await,
         Tag::OpenAt => call.answer(|question| ready(reopening::answer(&broker.replicas, question))).await,
         Tag::DeletedBatches => call.answer(|question| ready(deleted_batches::answer(&broker.replicas, question))).await,
+        Tag::GapCauses => call.answer(|question| ready(gap_causes::answer(&broker.replicas, question))).await,
         Tag::DescribeNodes => call.answer(|request| nodes::describe(broker, context, request)).await,
         Tag::MayRestart => call.answer(|request| nodes::may_restart(broker, context, request)).await,
         Tag::ChangeNodes => call.answer(|request| nodes::change(broker, context, request)).await,

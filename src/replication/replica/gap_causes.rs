@@ -1,0 +1,66 @@
+//! Before a follower copies a gap in a topic that is not compacted, it asks its leader where that comes from. Records
+//! may have been compacted away earlier, or a repair may have given them up. The metadata cannot tell: it may be from a
+//! backup, or the compaction has ended under 0.2.0.
+
+use serde::{Deserialize, Serialize};
+
+use super::leaders::Leaders;
+use super::{Partition, ReplicaManager, ask_leader};
+use crate::client::calls::{AnsweredBy, Call, Needs, Tag};
+use crate::cluster::ApiError;
+use crate::log::LogError;
+use crate::log::patch::is_stand_in;
+use crate::protocol::record_batch::Batches;
+use crate::types::{LeaderEpoch, TopicIdPartition};
+
+#[derive(Serialize, Deserialize)]
+pub struct AskGapCauses {
+    id: TopicIdPartition,
+    leader_epoch: LeaderEpoch,
+}
+
+/// A gap between the two offsets needs no note, or the leader does not know its cause either.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GapCauses {
+    /// Below this offset, compaction may have removed tombstones. An archive that ends earlier may have deleted keys.
+    pub purged_end: i64,
+    /// From this offset on, a gap is a hole. A replica that comes later may have its records.
+    pub holes_from: i64,
+}
+
+impl GapCauses {
+    pub const UNKNOWN: Self = Self { purged_end: 0, holes_from: i64::MAX };
+}
+
+impl Call for AskGapCauses {
+    const TAG: Tag = Tag::GapCauses;
+    const NEEDS: Needs<Self> = Needs::Broker;
+    const ANSWERED_BY: AnsweredBy = AnsweredBy::Receiver;
+    type Answer = GapCauses;
+}
+
+pub fn answer(replicas: &ReplicaManager, question: AskGapCauses) -> Result<GapCauses, ApiError> {
+    ask_leader::answer(replicas, question.id, question.leader_epoch, Partition::gap_causes)
+}
+
+pub(super) async fn ask(
+    leaders: &dyn Leaders,
+    partition: &Partition,
+    leader_epoch: LeaderEpoch,
+) -> Result<GapCauses, LogError> {
+    let question = AskGapCauses { id: partition.id(), leader_epoch };
+    Ok(ask_leader::ask(leaders, partition, &question).await?.unwrap_or(GapCauses::UNKNOWN))
+}
+
+/// The end of the last batch that lacks records, or follows missing ones. The log ends at `next_offset` so far.
+pub(super) fn end_of_gaps(records: &[u8], mut next_offset: i64) -> Option<i64> {
+    let mut end_of_gaps = None;
+    for batch in Batches::new(records).map_while(Result::ok) {
+        let end_offset = batch.header.last_offset() + 1;
+        if i64::from(batch.header.record_count) < end_offset - next_offset || is_stand_in(&batch.header) {
+            end_of_gaps = Some(end_offset);
+        }
+        next_offset = next_offset.max(end_offset);
+    }
+    end_of_gaps
+}
