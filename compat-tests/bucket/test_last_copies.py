@@ -222,6 +222,47 @@ def test_a_full_disk_keeps_the_last_copy_while_the_folder_is_unreadable(folder):
     check_full_disk_keeps_last_copy(folder, FolderStore.unreadable)
 
 
+def check_restart_in_outage_keeps_last_copy(store, fault):
+    with Site(store, SMALL_DISK) as site:
+        topic = site.create("letters", WARM)
+        fill(topic, 10)
+        with fault(site, topic), store.away():
+            site.start_again()
+            end = write_until_refused(topic, 1000, 13_000)
+            # Longer than a bucket may be silent before that counts as an outage.
+            with contextlib.suppress(TimeLimit):
+                until("the records have left the disk", lambda: topic.offset(EARLIEST_LOCAL) > 0, 5)
+            same(topic.offset(EARLIEST_LOCAL), 0)
+
+        topic.until_evicted(100)
+        topic.check(range(end))
+
+
+@Schedule(seconds=20)
+def test_a_restart_in_an_outage_does_not_forget_a_lost_object(minio):
+    @contextlib.contextmanager
+    def lose_object(site, topic):
+        minio.delete(topic.segments(minio)[0])
+        with minio.proxy.failing(lambda request: Fault.DROP if request.method == "PUT" else None):
+            site.bucket("check", code=None)
+            eventually("the broker knows of the loss", lambda: "the bucket lacks records" in why(site.node))
+            yield
+
+    check_restart_in_outage_keeps_last_copy(minio, lose_object)
+
+
+@Schedule(seconds=20)
+def test_a_restart_in_an_outage_does_not_forget_that_the_bucket_has_vanished(minio):
+    @contextlib.contextmanager
+    def vanish(site, _):
+        with vanished(minio):
+            eventually("the broker knows of the loss", lambda: "the bucket lacks records" in why(site.node))
+            site.node.kill()
+        yield
+
+    check_restart_in_outage_keeps_last_copy(minio, vanish)
+
+
 @Schedule(seconds=20)
 def test_a_full_disk_keeps_the_last_copy_of_an_unreadable_object(folder):
     with Site(folder, SMALL_DISK) as site:

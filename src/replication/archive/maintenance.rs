@@ -32,6 +32,8 @@ struct Maintenance {
     tasks: JoinSet<(Job, bool)>,
     running: BTreeSet<Job>,
     failed: BTreeMap<Job, Backoff>,
+    /// Whether the bucket was gone at the last look.
+    has_vanished: bool,
 }
 
 pub(super) async fn keep(archiver: &Arc<Archiver>) {
@@ -42,6 +44,7 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
         tasks: JoinSet::new(),
         running: BTreeSet::new(),
         failed: BTreeMap::new(),
+        has_vanished: false,
     };
     let mut claimed_in = archiver.cluster.image().owner().first_round;
     loop {
@@ -54,8 +57,15 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
         if is_claimed {
             claimed_in = claim;
         }
+
+        let has_vanished = archiver.replicas.bucket().is_some_and(|bucket| bucket.objects().has_vanished());
+        let was_gone = std::mem::replace(&mut maintenance.has_vanished, has_vanished);
         for partition in archiver.replicas.partitions().iter().filter(|partition| partition.archive().is_some()) {
-            if is_claimed {
+            if has_vanished {
+                partition.suspect_all();
+            }
+            // Evictions must not wait for the end of a backoff when the bucket is back.
+            if is_claimed || (was_gone && !has_vanished) {
                 partition.request_audit();
             }
             repair::check_stopped_chain(archiver, partition);
@@ -89,7 +99,10 @@ impl Maintenance {
     fn look_at(&mut self, partition: &Arc<Partition>) {
         for work in [Work::Repair, Work::Untiering] {
             let job = (partition.id(), work);
-            if self.running.contains(&job) {
+            // One repair is enough to notice that the bucket is back. More would keep topics from leaving it.
+            let is_needless =
+                self.has_vanished && work == Work::Repair && self.running.iter().any(|(_, other)| *other == work);
+            if is_needless || self.running.contains(&job) {
                 continue;
             }
             let is_due = match self.failed.get(&job) {

@@ -641,6 +641,7 @@ impl Partition {
         if let Some(evicted) = stored.evicted {
             self.log.resume_evicted(evicted);
         }
+        self.resume_suspects(stored.suspects);
     }
 
     /// The high watermark from the last append or checkpoint.

@@ -57,6 +57,8 @@ pub const LACKS_MARKERS: &[u8] = b"lacks-markers";
 pub const LACKS_TOMBSTONES: &[u8] = b"lacks-tombstones";
 /// Set beside it once the log has taken over the compaction of one other replica.
 pub const COMPARED_ONCE: &[u8] = b"compared-once";
+/// The object with an offset may be lost (`partition/eviction.rs`). The offset follows.
+const SUSPECT: &[u8] = b"suspect";
 /// Records without a timestamp below this offset are older than [`UNTIMED_SEEN_AT`] (`partition/retention.rs`).
 pub const UNTIMED_END: &[u8] = b"untimed-end";
 /// Set beside it, in milliseconds since 1970.
@@ -80,6 +82,10 @@ pub fn follows_replica(broker: BrokerId, from_offset: Option<i64>) -> StateRow {
     with_suffix(FOLLOWS_REPLICA, &broker.to_be_bytes(), from_offset)
 }
 
+pub fn suspect(offset: i64, is_suspect: bool) -> StateRow {
+    with_suffix(SUSPECT, &offset.to_be_bytes(), is_suspect.then_some(1))
+}
+
 pub struct Rows(Vec<(Bytes, Bytes)>);
 
 /// Reads the index, so it may block.
@@ -100,6 +106,7 @@ pub fn matched_epoch(store: &dyn LogStore, local_id: LocalId) -> Result<Option<L
 pub struct StoredOffsets {
     pub high_watermark: Option<i64>,
     pub evicted: Option<Range<i64>>,
+    pub suspects: Vec<i64>,
 }
 
 impl Rows {
@@ -108,7 +115,8 @@ impl Rows {
     }
 
     pub fn offsets(&self) -> StoredOffsets {
-        StoredOffsets { high_watermark: self.number(HIGH_WATERMARK), evicted: evicted_in(&self.0) }
+        let suspects = self.suffixes(SUSPECT).flat_map(<[u8; 8]>::try_from).map(i64::from_be_bytes).collect();
+        StoredOffsets { high_watermark: self.number(HIGH_WATERMARK), evicted: evicted_in(&self.0), suspects }
     }
 
     /// What [`follows_replica`] has stored.

@@ -1,7 +1,8 @@
 //! A replica evicts records only after it has seen their objects in the bucket.
 //!
 //! An offset is **suspect** if its object may be missing or damaged. Eviction stops there until `archive/repair.rs` has
-//! found the object intact, or has replaced it.
+//! found the object intact, or has replaced it. Suspects are stored, because a restart during an outage could not find
+//! them again, and a full disk would then evict the last copy.
 //!
 //! A footer does not show damage in the blocks, so a replica downloads the whole object. Only the followers of the leader
 //! that has uploaded it leave that to their leader: it keeps its copy until the object has passed.
@@ -14,7 +15,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use super::Partition;
+use super::{Partition, rows};
 use crate::bucket::inventory::unless_lost;
 use crate::bucket::segment::{Footer, Segment};
 use crate::bucket::{Bucket, BucketError};
@@ -72,9 +73,36 @@ impl Partition {
     pub fn suspect(&self, offset: i64) {
         let mut findings = self.archive.evidence.0.lock();
         findings.seen = None;
-        findings.wants_audit |= findings.suspects.insert(offset);
-        if findings.suspects.len() > MOST_SUSPECTS {
-            findings.suspects.pop_last();
+        if !findings.suspects.insert(offset) {
+            return;
+        }
+
+        findings.wants_audit = true;
+        self.store_suspect(offset, true);
+        if findings.suspects.len() > MOST_SUSPECTS
+            && let Some(last) = findings.suspects.pop_last()
+        {
+            self.store_suspect(last, false);
+        }
+    }
+
+    /// Call it under the lock of the findings, so that the rows change in the same order.
+    fn store_suspect(&self, offset: i64, is_suspect: bool) {
+        if let Err(error) = self.log.store_rows(vec![rows::suspect(offset, is_suspect)]) {
+            warn!(partition = %self.id(), offset, %error, "cannot note for the next start whether an object may be lost");
+        }
+    }
+
+    pub(super) fn resume_suspects(&self, offsets: Vec<i64>) {
+        self.archive.evidence.0.lock().suspects.extend(offsets);
+    }
+
+    /// The bucket is gone, and may have lost everything.
+    pub(crate) fn suspect_all(&self) {
+        let start_offset = self.log.start_offset().max(self.start_offset());
+        let chain_end = self.archive().and_then(|archive| archive.tiered().map(Chain::end_offset));
+        if chain_end.is_some_and(|end_offset| start_offset < end_offset) {
+            self.suspect(start_offset);
         }
     }
 
@@ -89,7 +117,10 @@ impl Partition {
     }
 
     pub(crate) fn clear_suspect(&self, offset: i64) {
-        self.archive.evidence.0.lock().suspects.remove(&offset);
+        let mut findings = self.archive.evidence.0.lock();
+        if findings.suspects.remove(&offset) {
+            self.store_suspect(offset, false);
+        }
     }
 
     pub(crate) fn request_audit(&self) {
@@ -171,9 +202,7 @@ impl Partition {
         let written_bytes = self.written_bytes();
 
         match self.evict_below(offset).await {
-            Err(LogError::Bucket(_))
-                if known.archiving.is_in_outage() && !self.may_end_with_lost_records(&known.archive) =>
-            {
+            Err(LogError::Bucket(_)) if known.archiving.is_in_outage() && self.may_evict_unseen(&known.archive) => {
                 let reason = Reason::EvictedInOutage { archive_end: self.evictable_end() };
                 self.drop_from_disk(offset, reason).await?;
             }
@@ -181,6 +210,11 @@ impl Partition {
             Err(error) => return Err(error),
         }
         Ok((size_bytes + self.written_bytes() - written_bytes).saturating_sub(self.log.size_bytes()))
+    }
+
+    /// Only the footers tell which other offsets share the object of a suspect one. So any suspect stops this.
+    fn may_evict_unseen(&self, archive: &Archive) -> bool {
+        !self.is_suspect(0..i64::MAX) && !self.may_end_with_lost_records(archive)
     }
 
     /// The local start after an eviction by `retention`.
