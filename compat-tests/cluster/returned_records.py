@@ -115,6 +115,33 @@ def test_the_last_intact_copy_of_damaged_records_is_not_unregistered() -> None:
         eventually("it may go", lambda: "no longer registered" in tool(*command, node=controller, check=False), 30)
 
 
+@Schedule(seconds=15)
+def test_the_last_intact_copy_is_not_unregistered_while_the_damaged_broker_restarts() -> None:
+    with last_copy_on_a_dead_node() as (cluster, written):
+        controller, damaged, dead = cluster.nodes.values()
+
+        def check_refused() -> None:
+            said = tool("cluster", "unregister", "--id", 3, node=controller, check=False)
+            assert "last intact copy" in said, said
+
+        until_damage_is_reported(controller)
+        assert damaged.stop() == 0
+        until_down(controller, damaged)
+        check_refused()
+
+        # Nobody reads the damaged records now.
+        seen = len(damaged.log)
+        damaged.settings["ottla.disk.scrub.interval.ms"] = -1
+        cluster.restart(damaged)
+        eventually("it waits for node 3 again", lambda: "cannot get missing records yet" in damaged.log[seen:], 30)
+        check_refused()
+
+        cluster.restart(dead)
+        eventually("it is mended", lambda: MENDED in damaged.log[seen:], 30)
+        until_in_sync(cluster, 2, "records")
+        check_served_without_node_3(cluster, written)
+
+
 @Schedule(seconds=20)
 def test_a_repaired_replica_gets_its_records_from_an_unregistered_broker_that_returns() -> None:
     with last_copy_on_a_dead_node() as (cluster, written):

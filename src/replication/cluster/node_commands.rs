@@ -82,11 +82,11 @@ impl Cluster {
         })
     }
 
-    /// What the running brokers have last reported.
-    pub async fn reported_usage(&self) -> Result<BTreeMap<BrokerId, Arc<Usage>>, ClusterError> {
+    /// The last reports of the brokers that have damage.
+    pub async fn reported_damage(&self) -> Result<BTreeMap<BrokerId, Arc<Usage>>, ClusterError> {
         let voter = self.active_controller()?;
         voter.await_reports().await;
-        Ok(voter.observations.lock().usage())
+        Ok(voter.observations.lock().with_damage())
     }
 
     pub async fn may_restart(&self, config: &BrokerConfig, id: BrokerId) -> Result<Verdict, ClusterError> {

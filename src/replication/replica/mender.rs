@@ -226,6 +226,7 @@ impl<'a> Attempt<'a> {
         let Some(_unchanged) = log.keep_content() else { return Ok(()) };
         partition.retry_unread_rows().map_err(LogError::from)?;
         self.is_compacted |= partition.has_compacted_part()?;
+        partition.check_awaited().await?;
         self.store_copied_holes().await?;
         self.ask_newcomers().await?;
         // Without a gap, the fetcher changes the log.
@@ -313,6 +314,7 @@ impl<'a> Attempt<'a> {
         let live = offsets.start.max(log.start_offset())..offsets.end.min(log.end_offset());
         if live.is_empty() {
             partition.note_mended(offsets.clone(), Outcome::Done);
+            partition.store_awaited().await;
             return Ok(Some(offsets.end));
         }
         let most_runs = if live.start < self.singly_below { 1 } else { PATCH_RUNS };
@@ -352,6 +354,7 @@ impl<'a> Attempt<'a> {
                 _ => {}
             }
         }
+        partition.store_awaited().await;
         Ok(Some(end))
     }
 

@@ -8,6 +8,7 @@
 //! ```
 
 mod archive;
+mod awaited;
 mod damage;
 mod eviction;
 mod forks;

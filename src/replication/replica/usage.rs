@@ -92,7 +92,7 @@ fn measure(replicas: &ReplicaManager, config: &BrokerConfig, space_bytes: u64) -
         let local_bytes = partition.log().size_bytes();
         let bytes = kept_bytes(&partition);
         evictable_bytes += local_bytes.saturating_sub(bytes);
-        damaged.extend(partition.gap().map(|_| partition.id()));
+        damaged.extend(partition.awaits_records().then(|| partition.id()));
         if bytes > 0 {
             sizes.push((partition.id(), bytes));
         }

@@ -26,6 +26,8 @@ pub struct Observations {
     /// Since when this node has been the active controller.
     since: Option<Instant>,
     reports: BTreeMap<BrokerId, (Instant, Arc<Usage>)>,
+    /// The last report of each registered broker that has damage, even if it is down now.
+    with_damage: BTreeMap<BrokerId, Arc<Usage>>,
     strays: BTreeMap<BrokerId, (Instant, Arc<StrayReport>)>,
     last_active_at: BTreeMap<BrokerId, Instant>,
     without_room_since: BTreeMap<BrokerId, Instant>,
@@ -49,13 +51,20 @@ impl Observations {
         } else {
             self.without_room_since.entry(id).or_insert_with(Instant::now);
         }
-        self.reports.insert(id, (Instant::now(), Arc::new(usage)));
+        let usage = Arc::new(usage);
+        if usage.damaged.is_empty() {
+            self.with_damage.remove(&id);
+        } else {
+            self.with_damage.insert(id, Arc::clone(&usage));
+        }
+        self.reports.insert(id, (Instant::now(), usage));
     }
 
     pub fn note_brokers(&mut self, image: &MetadataImage) {
         let now = Instant::now();
         self.since.get_or_insert(now);
         self.reports.retain(|id, (at, _)| image.is_active(*id) && at.elapsed() < REPORT_COUNTS_FOR);
+        self.with_damage.retain(|id, _| image.broker(*id).is_some());
         // Findings stay while their broker is down: the metadata keep only that there are some.
         self.strays.retain(|id, (at, report)| {
             let is_cancelled = report.is_emptied && !strays::is_emptied(image, *id);
@@ -95,6 +104,10 @@ impl Observations {
     fn is_down_for(&self, id: BrokerId, time: Duration) -> bool {
         let seen_at = self.last_active_at.get(&id).copied().or(self.since);
         !self.active.contains(&id) && seen_at.is_some_and(|at| at.elapsed() >= time)
+    }
+
+    pub fn with_damage(&self) -> BTreeMap<BrokerId, Arc<Usage>> {
+        self.with_damage.clone()
     }
 
     pub fn usage(&self) -> BTreeMap<BrokerId, Arc<Usage>> {

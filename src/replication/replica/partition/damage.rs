@@ -43,6 +43,10 @@ pub struct Damage {
     pub scrubbed: Option<Range<i64>>,
     /// Missing records that a replica may have which has not answered.
     pub awaited: Vec<Range<i64>>,
+    /// What [`rows::AWAITED_FROM`] has.
+    pub(super) stored_awaited_from: Option<i64>,
+    /// Whether an earlier process has stored that, and this one has not read the records yet.
+    pub(super) has_unchecked_note: bool,
     /// The parts of `awaited` in which records are missing without an error. Readers wait before them.
     holes: Vec<Range<i64>>,
     /// Damaged records that no replica has. So this one is as good as the others, and may be in sync.
@@ -217,6 +221,7 @@ impl Partition {
             self.set_given_up(Some(given_up));
         }
         self.resume_copied_holes(rows);
+        self.resume_awaited(rows);
         if let Some(offset) = rows.number(rows::GAP) {
             self.change_damage(|damage| {
                 damage.check_from(offset);
@@ -374,6 +379,7 @@ impl Partition {
         self.change_damage(|damage| {
             let has_work = damage.gap().is_some()
                 || damage.wants_lost
+                || damage.has_unchecked_note
                 || !damage.copied_holes.is_empty()
                 || damage.lacks_tombstones_below.is_some();
             damage.has_mender = has_work && !self.is_gone();
