@@ -3,14 +3,17 @@
 import contextlib
 import json
 import re
+from collections.abc import Iterator
 
 from clock_jumps import ask
 from confluent_kafka import KafkaError, TopicPartition
 from disks import store
 from load import consumer
 from losses import create, damage, write
-from nodes import Cluster, Node, free_ports, tool, until
+from nodes import Cluster, Node, eventually, free_ports, tool, until
 from replication import until_in_sync
+from returned_records import MENDED, SETTINGS, rot, until_down
+from runner import Schedule
 from status_pages import page
 
 OFFSETS = "__consumer_offsets"
@@ -128,3 +131,70 @@ def test_offsets_count_as_lost_only_if_no_replica_has_them() -> None:
         cluster.restart(first)
         lead()
         assert (fetch(first, "a"), fetch(first, "b")) == (5, 0)
+
+
+@contextlib.contextmanager
+def loaded_coordinator_with_damage() -> Iterator[Cluster]:
+    """Node 2 coordinates the group "a", and has damage in its only commit. Node 3 has the other replica, and is down."""
+    with Cluster(voters=1, outside=2, settings=SETTINGS | {"offsets.topic.replication.factor": 2}) as cluster:
+        controller, damaged, dead = cluster.nodes.values()
+        create(controller, OFFSETS, "2:3", COMPACT)
+        create(controller, "records", "1")
+        commit(damaged, "a", 5)
+
+        # After a clean stop, the damage cannot pass for a torn last write.
+        restart(cluster, damaged)
+        until_in_sync(cluster, 2, OFFSETS)
+        assert dead.stop() == 0
+        until_down(controller, dead)
+        assert fetch(damaged, "a") == 5
+
+        rot(damaged, b"commit-of-a")
+        eventually("it waits for node 3", lambda: "cannot get missing records yet" in damaged.log, 30)
+        yield cluster
+
+
+@Schedule(seconds=15)
+def test_a_loaded_coordinator_marks_the_loss_of_offsets() -> None:
+    with loaded_coordinator_with_damage() as cluster:
+        controller, damaged, _ = cluster.nodes.values()
+        assert fetch(damaged, "new") == NONE
+
+        tool("cluster", "unregister", "--id", 3, "--force", node=controller)
+        eventually("the log has the mark", lambda: marks(damaged), 30)
+        assert fetch(damaged, "a") == 5
+
+
+@Schedule(seconds=15)
+def test_a_replica_marks_the_loss_of_offsets_that_no_coordinator_has_seen() -> None:
+    with loaded_coordinator_with_damage() as cluster:
+        controller, damaged, _ = cluster.nodes.values()
+        assert damaged.stop() == 0
+        tool("cluster", "unregister", "--id", 3, "--force", node=controller)
+        store(damaged, "repair", "--yes")
+        cluster.restart(damaged)
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller, check=False)
+        assert fetch(damaged, "a") == 0
+
+        [mark] = marks(damaged)
+        tool("consumer-groups", "--delete", "--group", mark, node=damaged)
+        restart(cluster, damaged)
+        assert fetch(damaged, "a") == NONE
+
+
+@Schedule(seconds=15)
+def test_the_repair_of_a_follower_leaves_a_mark_of_the_loss_of_offsets() -> None:
+    with loaded_coordinator_with_damage() as cluster:
+        _, first, second = cluster.nodes.values()
+        damage(second, b"commit-of-a")
+        store(second, "repair", "--yes")
+        cluster.restart(second)
+        eventually("both go on without the commit", lambda: MENDED in first.log and MENDED in second.log, 60)
+        # Either of them may lead by now.
+        eventually("the log has the mark", lambda: marks(first), 30)
+        until_in_sync(cluster, 2, OFFSETS)
+
+        restart(cluster, first)
+        until_in_sync(cluster, 2, OFFSETS)
+        assert second.stop() == 0
+        assert fetch(first, "a") == 0

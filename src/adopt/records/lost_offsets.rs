@@ -32,18 +32,18 @@ pub fn lost_offsets(
     let mut found = Vec::new();
     for (id, state) in topic.partitions_by_id() {
         let Some(replica) = replicas.get(&id) else { continue };
-        let is_repaired = state.replicas.len() == 1 && has_unmarked_repair(replica)?;
-        if is_repaired || has_loss_mark(&runtime, replica)? {
+        if has_unmarked_loss(replica, state.replicas.len())? || has_loss_mark(&runtime, replica)? {
             found.push(id);
         }
     }
     Ok(found)
 }
 
-/// Whether no coordinator has run since `ottla store repair`.
-fn has_unmarked_repair(replica: &Replica<'_>) -> Result<bool, RecordsError> {
+/// Whether no coordinator has run since `ottla store repair`, or since this replica has noted a loss.
+fn has_unmarked_loss(replica: &Replica<'_>, replica_count: usize) -> Result<bool, RecordsError> {
     let stored = rows::read(replica.store, replica.row.local_id)?;
-    Ok(stored.number(rows::GAP).is_some() && stored.number(GAP_IS_RECORDED).is_none())
+    let is_repaired = stored.number(rows::GAP).is_some() && stored.number(GAP_IS_RECORDED).is_none();
+    Ok((is_repaired && replica_count == 1) || stored.number(rows::UNMARKED_LOSS).is_some())
 }
 
 fn has_loss_mark(runtime: &Runtime, replica: &Replica<'_>) -> Result<bool, RecordsError> {

@@ -45,6 +45,7 @@ tags! {
     OpenAt = 20_073,
     DeletedBatches = 20_074,
     GapCauses = 20_075,
+    MarkLoss = 20_076,
     DescribeNodes = 20_080,
     MayRestart = 20_081,
     ChangeNodes = 20_082,

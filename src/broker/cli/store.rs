@@ -534,7 +534,7 @@ fn repair(path: &Path, options: RepairOptions) -> Result<u8, String> {
         );
         // Only the metadata know which topic id that is.
         println!(
-            "If they are in __consumer_offsets and have no other copy, groups lose offsets and read their topics again from the start. If that topic has several replicas and all are damaged, they may follow auto.offset.reset instead. So keep their consumers stopped until you have checked `ottla consumer-groups --describe --all-groups`."
+            "If they are in __consumer_offsets and have no other copy, groups lose offsets and read their topics again from the start. If that topic has several replicas and one runs 0.2.0, they may follow auto.offset.reset instead. So keep their consumers stopped until you have checked `ottla consumer-groups --describe --all-groups`."
         );
     }
     if lost_writes {

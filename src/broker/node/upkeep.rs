@@ -62,6 +62,7 @@ pub fn tasks(broker: &Arc<Broker>, losses: Arc<Losses>) -> Vec<Task> {
         Box::pin(Arc::clone(&broker.transactions).end_hanging()),
         Box::pin(Arc::clone(&broker.transactions).keep_noting_settled()),
         Box::pin(Arc::clone(&broker.groups).keep_correcting_offsets()),
+        Box::pin(Arc::clone(&broker.groups).keep_marking_losses()),
         Box::pin(super::lost_tails::keep_correcting_share_groups(Arc::clone(broker))),
         Box::pin(super::producer_limit::keep(Arc::clone(broker))),
         Box::pin(super::rewinds::finish_fences(Arc::clone(broker))),

@@ -135,6 +135,11 @@ pub trait CoordinatorLog: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// As [`LoadChunk::has_unrecorded_loss`], for a loss that has shown since the load.
+    fn has_lost_records(&self, _partition: i32) -> bool {
+        false
+    }
+
     /// The shard has recorded [`LoadChunk::has_unrecorded_loss`], and that is committed.
     fn note_recorded_loss(&self, _partition: i32) {}
 

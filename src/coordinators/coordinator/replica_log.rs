@@ -129,10 +129,15 @@ impl CoordinatorLog for ReplicaLog {
         Ok(rows.number(rows::ADOPTED_AT))
     }
 
+    fn has_lost_records(&self, partition: i32) -> bool {
+        self.partition(partition, ANY_EPOCH).is_ok_and(|found| found.has_lost_commits())
+    }
+
     fn note_recorded_loss(&self, partition: i32) {
         let Ok(found) = self.partition(partition, ANY_EPOCH) else { return };
         let place = found.log().place();
         let write = Write::State { local_id: place.local_id, state: vec![rows::row(GAP_IS_RECORDED, Some(1))] };
+        found.forget_lost_commits();
         if let Err(error) = place.store.submit(write, Durability::Written, Box::new(|_| {})) {
             tracing::debug!(%error, "cannot note that a loss is recorded; the next load records it again");
         }
@@ -232,9 +237,10 @@ fn repaired_below(partition: &Partition, settled_below: Option<i64>) -> Result<O
 
 /// See [`LoadChunk::has_unrecorded_loss`].
 fn has_unrecorded_loss(partition: &Partition, chunk: &LoadChunk) -> Result<bool, StoreError> {
-    if partition.leadership().replicas > 1 {
+    let is_replicated = partition.leadership().replicas > 1;
+    if is_replicated && chunk.lost_below.is_some() {
         // No replica has the damaged records. After a repair of any one, all take the hole for compaction.
-        return Ok(chunk.lost_below.is_some());
+        return Ok(true);
     }
     if chunk.next_offset.is_some() {
         return Ok(false);
@@ -242,7 +248,10 @@ fn has_unrecorded_loss(partition: &Partition, chunk: &LoadChunk) -> Result<bool,
 
     let place = partition.log().place();
     let noted = rows::read(&*place.store, place.local_id)?;
-    Ok(noted.number(rows::GAP).is_some() && noted.number(GAP_IS_RECORDED).is_none())
+    // With several replicas, the mender finds out whether a gap is a loss. It may not have seen a lost end yet.
+    let sign_of_repair = if is_replicated { rows::LOST_END } else { rows::GAP };
+    let is_repaired = noted.number(sign_of_repair).is_some() && noted.number(GAP_IS_RECORDED).is_none();
+    Ok(is_repaired || partition.has_lost_commits() || noted.number(rows::UNMARKED_LOSS).is_some())
 }
 
 fn begin_append(

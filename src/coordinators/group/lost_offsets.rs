@@ -7,6 +7,7 @@
 use kafka_protocol::ResponseError;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 use tracing::debug;
 
 use super::GroupCoordinator;
@@ -20,12 +21,29 @@ use crate::coordinator::runtime::Effects;
 use crate::types::{BrokerId, LeaderEpoch};
 
 const ANY_EPOCH: LeaderEpoch = -1;
+const LOSS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 fn is_missing(fetched: &FetchedOffset) -> bool {
     fetched.offset < 0 && fetched.error.is_none()
 }
 
 impl GroupCoordinator {
+    /// Runs for ever.
+    pub async fn keep_marking_losses(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(LOSS_CHECK_INTERVAL).await;
+            for partition in self.runtime.partitions().into_iter().filter(|one| self.log.has_lost_records(*one)) {
+                let mark = |shard: &mut GroupShard, effects: &mut Effects<GroupShard>| {
+                    shard.mark_later_loss(effects);
+                    Ok::<_, ResponseError>(())
+                };
+                if let Err(error) = self.write_at(partition, mark).await {
+                    debug!(partition, %error, "cannot mark a loss of committed offsets yet");
+                }
+            }
+        }
+    }
+
     /// `checked` is from [`Self::correct_before_fetch`].
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! A follower's calls to its leader, before it drops records or copies a gap. What it must know afterwards is not in its own log.
+//! A follower's calls to its leader, for example before it drops records: what it must know then is not in its own log.
 
 use kafka_protocol::ResponseError;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub(super) async fn ask<C: Call>(
 
     let answer = timeout(ANSWER_WITHIN, answer).await.unwrap_or_else(|elapsed| Err(elapsed.to_string()));
     answer.map_err(|why| {
-        warn!(topic = %partition.topic(), partition = partition.id().partition, why, question = ?C::TAG, "cannot ask the leader before records are removed or a gap is copied; trying again");
+        warn!(topic = %partition.topic(), partition = partition.id().partition, why, question = ?C::TAG, "a follower gets no answer from its leader; trying again");
         LogError::Truncating(partition.id())
     })
 }

@@ -33,6 +33,7 @@ use crate::log::LogError;
 use crate::log::compaction::purged_end_row;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch};
 use crate::log::repair::{has_free_offsets, remove_false_commits, restore_commit_markers};
+use crate::store::check::GAP_IS_RECORDED;
 use crate::store::{Replacement, StateRow};
 use crate::types::task::JoinSet;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
@@ -335,6 +336,9 @@ impl<'a> Attempt<'a> {
         } else if !self.apply(patch, outcome).await? {
             return Ok(None);
         }
+        if outcome == Outcome::Lost && !partition.is_lost(offsets.start) {
+            partition.note_lost_commits();
+        }
         let is_news = partition.note_mended(offsets.start..end, outcome);
         if outcome == Outcome::Lost {
             partition.note_asked_for_lost(&self.others);
@@ -468,8 +472,15 @@ impl<'a> Attempt<'a> {
             let log = self.partition.log();
             // In the compacted part, offsets without records are normal.
             let dirty_from = log.clean_end()?.max(log.purged_end()?).max(patch.offsets.start);
-            if !(is_complete || self.is_confirmed(patch)) || patch.first_missing(dirty_from).is_some() {
+            let is_lost = !(is_complete || self.is_confirmed(patch));
+            if is_lost || patch.first_missing(dirty_from).is_some() {
                 self.note_loss(patch.offsets.end).await?;
+            }
+            // A replica that has answered in whole may only have compacted further. If not, it reports the loss itself.
+            if is_lost && is_damaged {
+                self.partition.note_lost_commits();
+            } else if is_lost {
+                self.note_repaired_commits()?;
             }
         }
         Ok(outcome)
@@ -561,6 +572,15 @@ impl<'a> Attempt<'a> {
         self.store_rows(vec![rows::row(rows::LOST_BELOW, before.max(Some(below_offset)))]).await
     }
 
+    /// For records that a repair has removed. A coordinator may have marked that while this was the only replica.
+    fn note_repaired_commits(&self) -> Result<(), LogError> {
+        let place = self.partition.log().place();
+        if rows::read(&*place.store, place.local_id)?.number(GAP_IS_RECORDED).is_none() {
+            self.partition.note_lost_commits();
+        }
+        Ok(())
+    }
+
     fn leads(&self) -> bool {
         self.state.leader == self.replicator.replicas.broker_id()
     }
@@ -626,6 +646,7 @@ impl<'a> Attempt<'a> {
             }
             if let Some(lost_end) = noted.number(rows::LOST_END).filter(|_| self.leads()) {
                 self.note_loss(lost_end).await?;
+                self.note_repaired_commits()?;
             }
             if damage.awaited.is_empty() {
                 self.store_rows(vec![rows::row(rows::GAP, None), rows::row(rows::LOST_END, None)]).await?;
@@ -638,6 +659,9 @@ impl<'a> Attempt<'a> {
         if !damage.follows_replicas.is_empty() && damage.awaited.is_empty() {
             let followed = damage.follows_replicas.iter().map(|id| rows::follows_replica(*id, None));
             self.store_rows(followed.chain([rows::row(rows::REFILLS, None)]).collect()).await?;
+        }
+        if self.others.contains(&self.state.leader) {
+            self.partition.ask_for_loss_mark(&*self.replicator.leaders, self.state.leader_epoch).await;
         }
         self.partition.note_checked(end_offset);
         // Other copies may go from now on. Nobody waits for it here, because the disk may be full.

@@ -17,6 +17,7 @@ mod handover;
 mod lagging;
 mod lease;
 mod listeners;
+pub mod lost_commits;
 mod lost_tail;
 mod outdated_chain;
 mod recovery;

@@ -38,6 +38,8 @@ pub const AWAITED_FROM: &[u8] = b"awaited-from";
 pub const LOST_END: &[u8] = crate::store::check::LOST_END;
 /// Replaces [`GAP`] in `__transaction_state` if no other replica could fill it: records below this offset may be lost for good.
 pub const LOST_BELOW: &[u8] = b"lost-below";
+/// In `__consumer_offsets`: records are lost for good, and no coordinator has marked that (`partition/lost_commits.rs`).
+pub const UNMARKED_LOSS: &[u8] = b"unmarked-loss";
 /// In the only replica of `__transaction_state`: each decision below this offset has all its markers.
 pub const SETTLED_BELOW: &[u8] = b"settled-below";
 /// Set there for good once the log has lost its end while other logs have kept theirs.

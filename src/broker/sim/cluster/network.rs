@@ -24,6 +24,7 @@ use crate::protocol::record_batch::empty_batch;
 use crate::replica::followers::FollowerFetch;
 use crate::replica::leaders::{LeaderConnection, LeaderError, LeaderFuture, Leaders};
 use crate::replica::mender::{MENDER_ID, REPORTS_LOST_OBJECT};
+use crate::replica::partition::lost_commits;
 use crate::replica::partition::{Location, ReplicaError};
 use crate::replica::{deleted_batches, gap_causes, reopening};
 use crate::types::BrokerId;
@@ -126,6 +127,7 @@ impl Leaders for Network {
                 answer_call(&request, |question| reopening::answer(replicas, question))
                     .or_else(|| answer_call(&request, |question| deleted_batches::answer(replicas, question)))
                     .or_else(|| answer_call(&request, |question| gap_causes::answer(replicas, question)))
+                    .or_else(|| answer_call(&request, |wish| lost_commits::answer(replicas, wish)))
                     .expect("a call that followers make")
             };
             let response = process.life.run(answer).await;

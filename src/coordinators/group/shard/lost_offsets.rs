@@ -36,6 +36,13 @@ impl GroupShard {
         self.loss_mark.as_ref().is_some_and(|key| *key.group == *group_id)
     }
 
+    /// For a loss after the load. This shard still has the offsets, but the next one may not even see the damage.
+    pub(in crate::group) fn mark_later_loss(&mut self, effects: &mut GroupEffects) {
+        if !std::mem::replace(&mut self.has_unmarked_loss, true) {
+            self.find_or_put_loss_mark(effects);
+        }
+    }
+
     pub(super) fn find_or_put_loss_mark(&mut self, effects: &mut GroupEffects) {
         if !self.has_unmarked_loss && !self.groups.keys().any(|group_id| group_id.starts_with(LOSS_MARK_PREFIX)) {
             return;

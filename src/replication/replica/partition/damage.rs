@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use tracing::{error, warn};
 
+use super::lost_commits::LostCommits;
 use super::{GivenUp, Partition, ReplicaError, rows};
 use crate::cluster::PartitionState;
 use crate::cluster::decide::losses::is_counted_on;
@@ -77,6 +78,7 @@ pub struct Damage {
     /// Whether the index could not say if a repair or a mending has left work to do.
     has_unread_rows: bool,
     was_repaired: bool,
+    pub(super) lost_commits: LostCommits,
     /// Whether a reader has met lost records since the last attempt to get them, or there is news of given-up ones.
     wants_lost: bool,
     /// Whether the log has said that an outdated replica needs a decision.
@@ -222,6 +224,7 @@ impl Partition {
         }
         self.resume_copied_holes(rows);
         self.resume_awaited(rows);
+        self.resume_lost_commits(rows);
         if let Some(offset) = rows.number(rows::GAP) {
             self.change_damage(|damage| {
                 damage.check_from(offset);
@@ -379,6 +382,7 @@ impl Partition {
         self.change_damage(|damage| {
             let has_work = damage.gap().is_some()
                 || damage.wants_lost
+                || damage.lost_commits.is_unmarked
                 || damage.has_unchecked_note
                 || !damage.copied_holes.is_empty()
                 || damage.lacks_tombstones_below.is_some();

@@ -23,6 +23,7 @@ use crate::client::calls::{self, Call, CallError, Tag};
 use crate::cluster::ApiError;
 use crate::replica::compactor::clean_ends;
 use crate::replica::confirmed_time::{self, SeenJumps, WallTime};
+use crate::replica::partition::lost_commits;
 use crate::replica::{deleted_batches, gap_causes, reopening, scrub};
 use incoming::Incoming;
 
@@ -54,6 +55,7 @@ async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: B
         Tag::OpenAt => call.answer(|question| ready(reopening::answer(&broker.replicas, question))).await,
         Tag::DeletedBatches => call.answer(|question| ready(deleted_batches::answer(&broker.replicas, question))).await,
         Tag::GapCauses => call.answer(|question| ready(gap_causes::answer(&broker.replicas, question))).await,
+        Tag::MarkLoss => call.answer(|wish| ready(lost_commits::answer(&broker.replicas, wish))).await,
         Tag::DescribeNodes => call.answer(|request| nodes::describe(broker, context, request)).await,
         Tag::MayRestart => call.answer(|request| nodes::may_restart(broker, context, request)).await,
         Tag::ChangeNodes => call.answer(|request| nodes::change(broker, context, request)).await,
