@@ -106,10 +106,15 @@ impl StallWatch {
             return false;
         }
 
-        match timeout(QUORUM_WAIT, self.cluster.leave_isr(ids)).await {
+        match timeout(QUORUM_WAIT, self.cluster.leave_isr(ids.clone())).await {
             Ok(Ok(0)) => {}
             Ok(Ok(partitions)) => warn!(partitions, "this broker's disk hangs, so other replicas go on without it"),
-            failed => debug!(?failed, "cannot leave the in-sync replicas; trying again"),
+            failed => {
+                debug!(?failed, "cannot leave the in-sync replicas; trying again");
+                // The request may still depose this leader after its disk has answered.
+                let named = ids.iter().filter_map(|id| self.replicas.partition(id.topic_id, id.partition));
+                named.for_each(|one| one.begin_drain(one.leadership().leader_epoch));
+            }
         }
         true
     }

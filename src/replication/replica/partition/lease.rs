@@ -83,15 +83,19 @@ impl Partition {
         )
     }
 
-    /// From now on, `acks=1` waits for the in-sync replicas in this leader epoch. Ends when they have the earlier writes.
-    pub(in crate::replica) async fn drain(&self, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
+    /// From now on, `acks=1` waits for the in-sync replicas in this leader epoch.
+    pub(in crate::replica) fn begin_drain(&self, leader_epoch: LeaderEpoch) {
         self.drains_in.fetch_max(leader_epoch, Ordering::SeqCst);
         if self.leadership().leader_epoch == leader_epoch
             && let Some(followers) = self.progress.followers.lock().as_mut()
         {
             followers.begin_drain();
         }
+    }
 
+    /// As [`Self::begin_drain`]. Ends when the in-sync replicas have the earlier writes.
+    pub(in crate::replica) async fn drain(&self, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
+        self.begin_drain(leader_epoch);
         let end_offset = self.log.end_offset();
         while self.is_copied(end_offset) == Some(false) {
             if let Ok(ended) = timeout(DRAIN_INTERVAL, self.progress.committed.wait_for(end_offset).done()).await {
