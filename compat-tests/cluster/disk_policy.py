@@ -146,6 +146,31 @@ def test_disk_policy_deletes_nothing_for_a_reassignment_and_new_partitions_go_el
         assert (start(node, "orders"), start(node, "clicks")) == (0, 0)
 
 
+@Schedule(seconds=15)
+def test_disk_policy_deletes_nothing_for_a_finished_reassignment_after_a_restart() -> None:
+    cluster = Cluster(1, 1, {"offsets.topic.num.partitions": 1, "offsets.topic.replication.factor": 1})
+    node = cluster.nodes[1]
+    node.settings["ottla.disk.budget.bytes"] = 64 << 20
+    with cluster:
+        create(node, "orders", "1")
+        create(node, "clicks", "2")
+        write(node, "orders", range(100))
+        write(node, "clicks", range(128))
+
+        plan = cluster.folder / "plan.json"
+        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "clicks", "partition": 0, "replicas": [1]}]}))
+        tool("reassign-partitions", "--execute", "--reassignment-json-file", plan, node=node)
+        until("it has moved", lambda: "\tReplicas: 1\t" in tool("topics", "--describe", "--topic", "clicks", node=node))
+        assert node.stop() == 0
+        cluster.restart(node)
+
+        # Nothing shows that the broker has decided to delete nothing.
+        time.sleep(4)
+        assert (start(node, "orders"), start(node, "clicks")) == (0, 0)
+        write(node, "orders", range(100, 130))
+        eventually("producers displace old records", lambda: start(node, "orders") > 0)
+
+
 @Schedule(seconds=10)
 def test_disk_policy_deletes_nothing_while_another_log_directory_has_room() -> None:
     with small_disk(DELETE, log_dirs=2) as cluster:

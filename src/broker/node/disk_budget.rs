@@ -17,9 +17,9 @@ mod host;
 mod leaders;
 mod pace;
 mod pool;
+mod space_note;
 mod spread;
 mod survey;
-mod taken_mark;
 
 use std::sync::Arc;
 use std::time::Duration;

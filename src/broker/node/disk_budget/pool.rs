@@ -12,7 +12,7 @@ use super::cache::uses_bucket;
 use super::claim::{Claim, Inherited};
 use super::forecast::Forecast;
 use super::pace::{Change, Pace};
-use super::taken_mark;
+use super::space_note::{self, COPIED_OVER_BUDGET, COPIED_OVER_DISK, SpaceNote, TAKEN};
 use crate::config::BrokerConfig;
 use crate::replica::Partition;
 use crate::replica::space::{DirectorySpace, EVICTION_PERCENT};
@@ -48,10 +48,12 @@ pub struct Pool {
     pub pace: Pace,
     pub forecast: Forecast,
     claim: Claim,
-    noted_claim_bytes: Option<u64>,
+    claim_note: SpaceNote,
     inherited: Inherited,
     /// By how much copied records have brought the pool over its limit. They displace others only as clients write.
     copied_bytes: u64,
+    copied_note: SpaceNote,
+    is_budget: bool,
     /// Kafka's files, at the last measurement.
     borrowed_bytes: u64,
     in_sync_at: HashMap<TopicIdPartition, Instant>,
@@ -110,7 +112,7 @@ impl Spared {
 
 impl Pools {
     pub async fn find(broker: &Host) -> Self {
-        let mut budget = Pool::default();
+        let mut budget = Pool { is_budget: true, ..Pool::default() };
         let mut by_device: BTreeMap<Option<u64>, Pool> = BTreeMap::new();
         for directory in &broker.replicas.space().directories {
             if directory.store.offline().is_some() {
@@ -119,12 +121,17 @@ impl Pools {
             }
 
             let path = directory.store.path().to_owned();
-            let look = move || (path.metadata().ok().map(|found| found.dev()), taken_mark::read(&path));
-            let (device, noted_bytes) = crate::types::task::spawn_blocking(look).await.unwrap_or_default();
+            let look = move || {
+                let notes = [TAKEN, COPIED_OVER_DISK, COPIED_OVER_BUDGET].map(|file| space_note::read(&path, file));
+                (path.metadata().ok().map(|found| found.dev()), notes)
+            };
+            let (device, [taken_bytes, over_disk_bytes, over_budget_bytes]) =
+                crate::types::task::spawn_blocking(look).await.unwrap_or_default();
 
             let pool = by_device.entry(device).or_default();
-            pool.noted_claim_bytes = pool.noted_claim_bytes.max(noted_bytes);
-            pool.claim = Claim::after_restart(pool.noted_claim_bytes.unwrap_or(0));
+            pool.claim = Claim::after_restart(pool.claim_note.resume(taken_bytes));
+            pool.copied_bytes = pool.copied_note.resume(over_disk_bytes);
+            budget.copied_bytes = budget.copied_note.resume(over_budget_bytes);
             pool.members.push(Arc::clone(directory));
             budget.members.push(Arc::clone(directory));
         }
@@ -197,21 +204,15 @@ impl Pool {
         self.limited.iter().any(|member| refuses(&*member.store))
     }
 
-    /// Notes for the next start whether other programs have taken space from records.
+    /// Notes for the next start what other programs and copied records have taken from the other records.
     pub async fn note_taken(&mut self) {
-        let claim_bytes = self.claim.bytes_to_remember();
-        let is_noted = match (self.noted_claim_bytes, claim_bytes) {
-            (Some(noted), Some(now)) => noted.abs_diff(now) <= now / 100,
-            (noted, now) => noted == now,
-        };
-        if is_noted {
-            return;
-        }
+        let log_dirs = || self.members.iter().map(|member| member.store.path());
+        self.claim_note.update(log_dirs(), TAKEN, self.claim.bytes_to_remember()).await;
 
-        self.noted_claim_bytes = claim_bytes;
-        for member in &self.members {
-            taken_mark::set(member.store.path().to_owned(), claim_bytes).await;
-        }
+        let file = if self.is_budget { COPIED_OVER_BUDGET } else { COPIED_OVER_DISK };
+        // A note may be 1 % off, and too low a number would delete records. The next start cuts it to the real excess.
+        let rounded_bytes = self.copied_bytes.saturating_add(self.copied_bytes / 50);
+        self.copied_note.update(log_dirs(), file, Some(rounded_bytes).filter(|bytes| *bytes > 0)).await;
     }
 
     /// Says whether producers should wait when the pool is full, or get an error.
@@ -279,7 +280,8 @@ impl Pool {
 
         // On a full disk no client could write, so the copied records would be spared for ever.
         let for_room_bytes = if self.stores().any(|store| is_low(&**store)) { live_bytes / 100 } else { 0 };
-        self.copied_bytes = (self.copied_bytes + copied_bytes).saturating_sub(client_bytes + for_room_bytes);
+        self.copied_bytes =
+            self.copied_bytes.saturating_add(copied_bytes).saturating_sub(client_bytes + for_room_bytes);
         self.copied_bytes = self.copied_bytes.min(live_bytes.saturating_sub(allowed_bytes));
 
         let soon_bytes = (self.pace.latest_bytes_per_s * SOON_S) as u64;
