@@ -12,7 +12,7 @@ from damage import record_files, values
 from former_leaders import lose
 from load import Reader
 from losses import create, log_dirs, write
-from nodes import Cluster, Node, eventually, tool, until
+from nodes import Cluster, Node, eventually, run, tool, until
 from outcomes import require, require_root
 from replication import in_sync, until_in_sync
 from runner import Schedule
@@ -238,6 +238,28 @@ def test_a_follower_compares_its_unreadable_log_again() -> None:
 
         check_follows_and_has_saved(cluster)
         assert "different records of one leader epoch" in follower.log
+
+
+@Schedule(seconds=10)
+def test_the_mender_hides_no_fork_in_a_file_with_a_wrong_permission() -> None:
+    require("setpriv")
+    require_root("run a broker as another user")
+    with forked_follower() as cluster:
+        _, follower, leader = cluster.nodes.values()
+        cluster.restart(leader)
+
+        # Root reads every file.
+        cluster.folder.chmod(0o755)
+        run("chown", "-R", "65534", str(follower.folder))
+        follower.within = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
+        [file] = files_with(follower, "lost")
+        file.chmod(0)
+        cluster.restart(follower)
+        eventually("it waits", lambda: re.search("until it can compare.*Permission denied", follower.log), 30)
+        eventually("the mender leaves the records alone", lambda: "cannot get missing records yet" in follower.log, 30)
+
+        file.chmod(0o644)
+        check_follows_and_has_saved(cluster)
 
 
 @Schedule(seconds=5)

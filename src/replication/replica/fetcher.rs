@@ -149,6 +149,7 @@ impl Fetcher {
                 }
                 Err(error) => {
                     answered_at = None;
+                    self.following.partitions.lock().values().for_each(|partition| partition.doubt_comparison());
                     if !std::mem::replace(&mut is_told, true) {
                         info!(leader = self.leader, %error, "cannot fetch from a leader; trying again");
                     }

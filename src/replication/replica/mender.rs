@@ -420,6 +420,13 @@ impl<'a> Attempt<'a> {
         if !is_damaged && !has_holes && !self.is_compacted {
             return Ok(Outcome::Done);
         }
+        // Such a run may be intact, and differ from the leader's. Once it is replaced, no comparison would show that.
+        let is_unreadable = patch.damage.as_ref().is_some_and(|error| !error.is_damage());
+        // Without a leader nobody compares, and the election may wait for this log.
+        let follows = self.state.has_leader() && !self.leads();
+        if is_unreadable && follows && !self.partition.is_compared_in(self.state.leader_epoch) {
+            return Ok(Outcome::Awaited);
+        }
         let Some(mut answers) = self.ask_replicas(patch).await? else {
             return Ok(if is_damaged { Outcome::Awaited } else { Outcome::Hole });
         };

@@ -30,6 +30,12 @@ impl Partition {
         self.compared_in.store(leader_epoch.unwrap_or(OWED), Ordering::Release);
     }
 
+    /// The connection to the leader has failed, so its machine may have gone back in time.
+    pub(in crate::replica) fn doubt_comparison(&self) {
+        let doubt = |leader_epoch: LeaderEpoch| (leader_epoch != OWED).then_some(-1);
+        let _ = self.compared_in.fetch_update(Ordering::AcqRel, Ordering::Acquire, doubt);
+    }
+
     /// For each new leadership, before its epoch begins.
     pub(super) fn note_tail_source(&self, has_led: bool, next_leader: BrokerId) {
         let source = self.tail_source.load(Ordering::Relaxed);
