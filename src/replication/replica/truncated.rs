@@ -176,7 +176,7 @@ async fn write_tail(
         }
         Ok(()) => info!(%topic, partition = index, ?offsets, %file, "saved records before truncating them"),
         Err(error) if must_stay && error.kind() != io::ErrorKind::InvalidData => {
-            error!(%topic, partition = index, ?offsets, %file, %error, "cannot save committed records that the leader lacks, so this replica keeps them and does not follow. Free some space, or give them up with unclean.leader.election.enable=true for the topic");
+            error!(%topic, partition = index, ?offsets, %file, %error, "cannot save committed records that the leader lacks, so this replica keeps them and does not follow. Free some space, or check the owner and mount of a file that cannot be read: the next attempt comes within a minute. Or give them up with unclean.leader.election.enable=true for the topic");
             // This frees the space, and notes the time of the attempt.
             let _ = may_block(|| File::create(&path));
             if !has_space {

@@ -3,7 +3,7 @@
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kafka_protocol::ResponseError;
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -22,6 +22,7 @@ use crate::replica::waiters::FetchWaiter;
 use crate::types::BrokerId;
 use crate::types::budget::{Budget, Reservation};
 use crate::types::limits::RUN_TARGET_BYTES;
+use crate::types::log_limit::LogLimit;
 use crate::types::piece::Piece;
 
 pub(super) struct Job<'a> {
@@ -268,11 +269,13 @@ impl Job<'_> {
     }
 
     fn refused(&self, partition: &Arc<Partition>, wanted: &FetchPartition, error: &ReplicaError) -> Read {
+        static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
+
         let is_mended = matches!(error, ReplicaError::Log(error) if partition.read_failed(error));
         // A client gives up on corrupt records. After a storage error it looks for the leader, and tries again.
         let code = if is_mended { ResponseError::KafkaStorageError } else { error.error() };
         let is_logged = is_mended || matches!(error, ReplicaError::Log(LogError::Bucket(_)));
-        if code == ResponseError::KafkaStorageError && !is_logged {
+        if code == ResponseError::KafkaStorageError && !is_logged && LOG_LIMIT.pass(&partition.id()).is_some() {
             tracing::error!(topic = %partition.topic(), partition = wanted.partition, %error, "fetch failed");
         }
         if self.params.follower.is_none() {
