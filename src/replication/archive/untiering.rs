@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::builder::BLOCK_BYTES;
@@ -14,6 +14,7 @@ use super::copies::{Copies, Found};
 use super::peers::{Peers, Reply};
 use super::{ArchiveError, Archiver, retention};
 use crate::config::topic::RemoteStorage;
+use crate::log::LogError;
 use crate::log::partition_log::Backfill;
 use crate::log::read::ReadRange;
 use crate::log::removal::Reason;
@@ -21,6 +22,9 @@ use crate::replica::Partition;
 use crate::types::BrokerId;
 use crate::types::budget::Budget;
 use crate::types::limits::MOVE_MEMORY_BYTES;
+
+/// A full disk postpones the checkpoint that makes mended records durable.
+const SYNC_WITHIN: Duration = Duration::from_secs(10);
 
 /// A backfill must not fill a log directory beyond this share of its space, or other topics would pay for it.
 const MOST_USED_PERCENT: u64 = 70;
@@ -92,6 +96,13 @@ pub(super) async fn verify_disk(partition: &Partition, mut from_offset: i64) -> 
 
     if let Some(offset) = partition.gap() {
         return Err(ArchiveError::Waits(format!("damaged records from offset {offset} on must be mended first")));
+    }
+    // Otherwise a crash could bring back damage that the archive has just mended.
+    if partition.has_had_damage() {
+        let synced = timeout(SYNC_WITHIN, log.place().store.sync_replacements()).await;
+        let synced =
+            synced.map_err(|_| ArchiveError::Waits("the mended records are not on the disk yet".to_owned()))?;
+        synced.map_err(LogError::from)?;
     }
     Ok(log.flush().await?)
 }

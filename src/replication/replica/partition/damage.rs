@@ -184,7 +184,7 @@ impl Partition {
     }
 
     /// Whether this process has found any, even if it is mended now.
-    pub(in crate::replica) fn has_had_damage(&self) -> bool {
+    pub(crate) fn has_had_damage(&self) -> bool {
         self.gap.damage.lock().is_some()
     }
 
