@@ -204,7 +204,11 @@ impl TransactionCoordinator {
             return;
         }
 
-        let receipts = self.markers.receipts_after(&ending, &answers);
+        let mut receipts = self.markers.receipts_after(&ending, &answers);
+        if self.doubts(&ending) {
+            // The survey may not have reported yet.
+            Arc::make_mut(&mut receipts).unsurveyed_from_epoch.get_or_insert(ending.transaction.producer.epoch);
+        }
         // Otherwise another coordinator, or this one after it has loaded the log again, writes the markers once more.
         let _ = decide_in_the_end(&self.runtime, &ending, move |shard, id, number, effects| {
             shard.completed(id, number, Arc::clone(&receipts), effects);

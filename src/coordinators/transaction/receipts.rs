@@ -87,6 +87,8 @@ pub struct Receipts {
     pub(super) lost_from_epoch: Option<i16>,
     /// Rewinds up to these epochs have taken no records of the current transaction (`shard/rewound_partitions.rs`).
     pub(super) earlier_rewinds: BTreeMap<TopicIdPartition, LeaderEpoch>,
+    /// Records about this producer epoch and later ones may be lost, and some partitions have not been asked yet.
+    pub(super) unsurveyed_from_epoch: Option<i16>,
 }
 
 impl Receipts {

@@ -85,7 +85,8 @@ fn encode_receipts(receipts: &Receipts) -> Option<Vec<u8>> {
 fn decode_receipts(value: &[u8]) -> Option<Receipts> {
     let (rest, length) = value.strip_suffix(RECEIPTS_SUFFIX)?.split_last_chunk::<4>()?;
     let start = rest.len().checked_sub(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
-    postcard::from_bytes(rest.get(start..)?).ok()
+    // Earlier receipts lack the last field. This byte stands for it then, and is ignored otherwise.
+    postcard::from_bytes(&[rest.get(start..)?, &[0]].concat()).ok()
 }
 
 /// The id is forgotten.
@@ -195,6 +196,17 @@ mod tests {
         let read = read.unwrap();
         assert_eq!((read.previous_producer_id, read.next_producer_id, read.version), (-1, -1, 0));
         assert_eq!(read.partitions, transaction(Phase::Ongoing).partitions);
+    }
+
+    #[test]
+    fn receipts_without_their_last_field_are_read() {
+        let mut receipts = Receipts::default();
+        receipts.lost_from_epoch = Some(3);
+        let mut value = postcard::to_stdvec(&receipts).unwrap();
+        value.pop();
+        value.extend(u32::try_from(value.len()).unwrap().to_be_bytes());
+        value.extend(RECEIPTS_SUFFIX);
+        assert_eq!(decode_receipts(&value), Some(receipts));
     }
 
     #[test]

@@ -218,9 +218,10 @@ impl TransactionShard {
     fn change(
         &mut self,
         id: &Arc<str>,
-        next: Transaction,
+        mut next: Transaction,
         effects: &mut TransactionEffects,
     ) -> Result<(), ResponseError> {
+        self.note_unsurveyed(id, &mut next);
         self.invariants(id, &next);
         let record = records::record(id, &next, (self.around.feature_level)());
         effects.append(record.map_err(|_| ResponseError::UnknownServerError)?);
@@ -374,7 +375,9 @@ impl TransactionShard {
     /// The record cannot be encoded.
     pub fn confirm(&self, id: &Arc<str>, number: u64, effects: &mut TransactionEffects) -> Result<bool, ResponseError> {
         let Some(known) = self.known.get(id).filter(|known| known.ending == Some(number)) else { return Ok(false) };
-        let record = records::record(id, &known.transaction, (self.around.feature_level)());
+        let mut decided = Transaction::clone(&known.transaction);
+        self.note_unsurveyed(id, &mut decided);
+        let record = records::record(id, &decided, (self.around.feature_level)());
         effects.append(record.map_err(|_| ResponseError::UnknownServerError)?);
         Ok(true)
     }
@@ -386,10 +389,13 @@ impl TransactionShard {
         let waiting = std::mem::take(&mut known.waiting);
         let ended = Transaction { receipts, ..Transaction::clone(&known.transaction) };
         self.warn_if_partition_is_rewound(id);
-        if let Some(next) = ended.complete(effects.now_ms)
-            && let Err(error) = self.change(id, next, effects)
-        {
-            tracing::error!(%id, %error, "cannot complete a transaction");
+        if let Some(mut next) = ended.complete(effects.now_ms) {
+            if next.producer.id != ended.producer.id && ended.receipts.unsurveyed_from_epoch.is_some() {
+                Arc::make_mut(&mut next.receipts).unsurveyed_from_epoch = Some(0);
+            }
+            if let Err(error) = self.change(id, next, effects) {
+                tracing::error!(%id, %error, "cannot complete a transaction");
+            }
         }
         // It could not be fenced at the load, because its transaction was ending.
         self.fence_if_doubtful(id, effects);
@@ -447,6 +453,11 @@ impl TransactionShard {
         let Some(known) = self.get(id).filter(|known| !matches!(known.phase, Phase::Prepared(_))) else { return };
         let mut next = known.fenced(effects.now_ms);
         next.producer.epoch = i16::MAX;
+        // No survey asks about a fenced producer id, so its epochs that may be used twice stay in doubt.
+        if let Some(from_epoch) = next.receipts.unsurveyed_from_epoch {
+            let lost_from_epoch = &mut Arc::make_mut(&mut next.receipts).lost_from_epoch;
+            *lost_from_epoch = Some(lost_from_epoch.map_or(from_epoch, |lost| lost.min(from_epoch)));
+        }
         tracing::warn!(%id, producer_id = next.producer.id, "a producer is fenced, because records about its transaction may be lost; restart it if it still runs");
 
         effects.cut();
@@ -478,10 +489,8 @@ impl TransactionShard {
         let producer_id = known.producer.id;
         let mut is_undecided = known.phase == Phase::Ongoing && !self.is_outdated(id);
         if let Some(behind) = self.behind(id) {
-            let was_open = behind.loaded.phase == Phase::Ongoing;
-            is_undecided &= !was_open;
-            let lost_from_epoch = behind.loaded.producer.epoch.saturating_add(i16::from(was_open));
-            Arc::make_mut(&mut forgotten.receipts).lost_from_epoch = Some(lost_from_epoch);
+            is_undecided &= behind.loaded.phase != Phase::Ongoing;
+            Arc::make_mut(&mut forgotten.receipts).lost_from_epoch = Some(behind.lost_from_epoch());
         }
 
         let before = self.put(id, Arc::new(forgotten));
@@ -551,6 +560,10 @@ impl TransactionShard {
         let expiration_ms = self.around.expiration_ms;
         let now_ms = (self.around.without_jumps)(effects.now_ms, expiration_ms);
         for id in self.some(|transaction| transaction.is_forgotten(now_ms, expiration_ms)) {
+            // If its tombstone failed, the id would come back as one that needs no survey.
+            if self.known.get(&id).is_some_and(|known| !matches!(known.standing, Standing::Newest)) {
+                continue;
+            }
             let Some(known) = self.known.remove(&id) else { continue };
             effects.cut();
             effects.append(records::removed(&id));

@@ -45,13 +45,22 @@ pub(super) struct Behind {
     pub is_committed: Option<bool>,
 }
 
+impl Behind {
+    /// The first epoch that lost records may have used, and that the loaded state does not account for.
+    pub fn lost_from_epoch(&self) -> i16 {
+        self.loaded.producer.epoch.saturating_add(i16::from(self.loaded.phase == Phase::Ongoing))
+    }
+}
+
 /// What the partitions have answered so far.
 #[derive(Clone, Default)]
 pub(super) struct Findings {
     pub behind: BTreeMap<Arc<str>, Behind>,
     pub unheard: Partitions,
-    /// The ids whose newer records may be lost. Only they wait for offline partitions.
+    /// The ids whose newer records may be lost. They wait for offline partitions.
     pub doubted: BTreeSet<Arc<str>>,
+    /// So do these, which have gone on although an earlier survey had not heard all partitions. No others do.
+    pub unsurveyed: BTreeSet<Arc<str>>,
 }
 
 impl Findings {
@@ -75,7 +84,10 @@ fn is_newer(trace: &Trace, loaded: &Transaction, is_doubted: bool, topic: &str, 
 
     let new_marker = trace.last_marker.filter(|marker| seen.misses(*marker));
     let has_gone_on = new_marker.is_some_and(|marker| !is_ending || Some(marker.position) < trace.open);
-    let is_open = trace.producer_epoch == loaded.producer.epoch && trace.open.is_some_and(|at| !seen.has_ended(at));
+    // The producer may have gone on while this partition was offline, and used the epoch of lost records again.
+    let from_epoch = loaded.receipts.unsurveyed_from_epoch.unwrap_or(i16::MAX).min(loaded.producer.epoch);
+    let epochs = from_epoch..=loaded.producer.epoch;
+    let is_open = epochs.contains(&trace.producer_epoch) && trace.open.is_some_and(|at| !seen.has_ended(at));
 
     trace.producer_epoch > loaded.producer.epoch || has_gone_on || (is_open && !is_member)
 }
@@ -85,7 +97,9 @@ fn search(image: &MetadataImage, loaded: &Transaction, partition: TopicIdPartiti
     let members: Vec<TopicIdPartition> = with_ids(image, &loaded.partitions).map(|(_, id)| id).collect();
     let has_receipts = members.iter().all(|id| loaded.receipts.seen(*id).all_since_epoch.is_some());
     let needs_receipts = loaded.version < EPOCH_PER_TRANSACTION;
-    let is_named = !needs_receipts || (has_receipts && members.contains(&partition));
+    // Another partition may have the marker of a lost transaction with the same epoch.
+    let needs_member = needs_receipts || loaded.receipts.unsurveyed_from_epoch.is_some();
+    let is_named = (has_receipts || !needs_receipts) && (members.contains(&partition) || !needs_member);
 
     (loaded.phase == Phase::Ongoing && is_named).then(|| Search {
         partition,
@@ -132,6 +146,8 @@ impl TransactionCoordinator {
         let doubted_below = self.doubted_below(survey.partition);
         let doubted = survey.offsets.iter().filter(|(_, offset)| *offset < doubted_below);
         let mut findings = Findings { doubted: doubted.map(|(id, _)| Arc::clone(id)).collect(), ..Findings::default() };
+        let unsurveyed = survey.loaded.values().filter(|(_, loaded)| loaded.receipts.unsurveyed_from_epoch.is_some());
+        findings.unsurveyed = unsurveyed.map(|(id, _)| Arc::clone(id)).collect();
 
         let open = survey.loaded.values().filter(|(_, loaded)| loaded.phase == Phase::Ongoing);
         let open: Vec<_> = open.filter(|(id, _)| findings.doubted.contains(id)).cloned().collect();
@@ -153,7 +169,8 @@ impl TransactionCoordinator {
                     unheard.remove(&id);
                 }
             }
-            unheard.retain(|id| !findings.doubted.is_empty() && image.partition(id).is_some());
+            let needs_all = !findings.doubted.is_empty() || !findings.unsurveyed.is_empty();
+            unheard.retain(|id| needs_all && image.partition(id).is_some());
             findings.unheard = by_name(&image, &unheard);
 
             if self.report(&survey, findings.clone()).await.is_ok() && unheard.is_empty() {

@@ -48,6 +48,8 @@ pub enum OldBug {
     ForgottenMarkers,
     /// Transaction coordinators and partitions relied on each other's logs, although one had lost its end.
     LogsNeverCompared,
+    /// A transactional id's next record ended the doubt about its lost ones.
+    ForgottenDoubt,
     /// Records on both the disk and the bucket counted twice for `retention.bytes` (as in KAFKA-20732).
     SizeCountedTwice,
     /// A segment did not name the aborted transactions whose markers came after it (as in Redpanda's issue 7819).

@@ -12,7 +12,7 @@ use crate::transaction::survey::{Behind, Findings, Survey};
 /// Whether the state of an id is known to be its newest.
 pub(super) enum Standing {
     Newest,
-    /// It was loaded without an undecided transaction. It may use the partitions that have answered.
+    /// No silent partition can know the outcome of its loaded transaction. It may use the partitions that have answered.
     LoadedIdle,
     /// Any partition may have a marker of its transaction. So it waits for all.
     LoadedOpen,
@@ -23,6 +23,10 @@ pub(super) enum Standing {
 /// Whether its epochs are used up, and it goes on with another producer id when its markers are written.
 fn is_rotating(transaction: &Transaction) -> bool {
     transaction.next_producer_id != NO_PRODUCER_ID
+}
+
+fn overlap(some: &Partitions, others: &Partitions) -> bool {
+    some.iter().any(|(topic, indexes)| others.get(topic).is_some_and(|other| !other.is_disjoint(indexes)))
 }
 
 impl TransactionShard {
@@ -49,14 +53,33 @@ impl TransactionShard {
         (self.around.survey)(Survey { partition: self.partition, loaded, offsets, is_ours: Arc::clone(&self.is_ours) });
     }
 
+    /// A record is doubted by its offset, so each later one must carry that doubt to the next load.
+    pub(super) fn note_unsurveyed(&self, id: &str, next: &mut Transaction) {
+        #[cfg(any(test, feature = "testing"))]
+        if crate::sim::old_bugs::OldBug::ForgottenDoubt.is_back() {
+            return;
+        }
+
+        let Some(known) = self.known.get(id) else { return };
+        let (before, noted) = (known.transaction.producer, next.receipts.unsurveyed_from_epoch);
+        // Once the survey has reported, only doubted ids still count as loaded.
+        let doubted_from = noted.or(self.unheard.as_ref().map(|_| before.epoch));
+        let from_epoch = match &known.standing {
+            Standing::Newest => None,
+            Standing::Behind(behind) => noted.or(Some(behind.lost_from_epoch())),
+            _ if next.producer.id != before.id => doubted_from.map(|_| 0),
+            Standing::LoadedIdle | Standing::LoadedOpen => doubted_from,
+        };
+        if from_epoch != noted {
+            Arc::make_mut(&mut next.receipts).unsurveyed_from_epoch = from_epoch;
+        }
+    }
+
     /// Whether the id must wait before it does anything with these partitions.
     pub(in crate::transaction) fn awaits_survey(&self, id: &str, partitions: &Partitions) -> bool {
-        let has_any = |unheard: &Partitions| {
-            partitions.iter().any(|(topic, some)| unheard.get(topic).is_some_and(|others| !others.is_disjoint(some)))
-        };
         match self.known.get(id).map(|known| &known.standing) {
             None | Some(Standing::Newest) => false,
-            Some(Standing::LoadedIdle) => self.unheard.as_ref().is_none_or(has_any),
+            Some(Standing::LoadedIdle) => self.unheard.as_ref().is_none_or(|unheard| overlap(partitions, unheard)),
             Some(Standing::LoadedOpen | Standing::Behind(_)) => true,
         }
     }
@@ -90,12 +113,16 @@ impl TransactionShard {
             let producer_ids = [known.transaction.producer.id, known.transaction.next_producer_id];
             let behind = findings.behind.remove(&id).filter(|one| producer_ids.contains(&one.loaded.producer.id));
             let has_outcome = behind.as_ref().is_some_and(|behind| behind.is_committed.is_some());
-            let is_over = have_all_answered || !findings.doubted.contains(&id);
+            let is_over = have_all_answered || !(findings.doubted.contains(&id) || findings.unsurveyed.contains(&id));
+            // If it began after the loss, only its own partitions can have its marker.
+            let is_undecided = !findings.doubted.contains(&id)
+                && self.unheard.as_ref().is_some_and(|unheard| !overlap(&known.transaction.partitions, unheard));
             // Waiting requests ask again.
             known.waiting.clear();
 
             match (&known.standing, behind) {
                 (Standing::Newest | Standing::Behind(_), _) => {}
+                (Standing::LoadedOpen, None) if !is_over && is_undecided => known.standing = Standing::LoadedIdle,
                 (Standing::LoadedOpen, _) if !is_over && !has_outcome => {}
                 (_, Some(behind)) => known.standing = Standing::Behind(behind),
                 (_, None) if is_over => known.standing = Standing::Newest,

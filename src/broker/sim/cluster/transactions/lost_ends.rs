@@ -199,21 +199,24 @@ async fn go_back(world: &mut World, writer: &mut Writer, case: Case) {
     }
     *world.machines.lock() = disks;
     if matches!(case.then, Then::OutlastsRestarts) {
+        world.start(1).await;
+        world.start(2).await;
         restart_without_third(world, &writer.nodes).await;
     }
     for id in BROKERS {
         world.start(id).await;
     }
+    start_ending_hanging(&writer.nodes);
+}
 
-    writer.nodes.start_coordinators();
-    for Node { process, coordinator } in writer.nodes.known.lock().values() {
+fn start_ending_hanging(nodes: &Arc<Nodes>) {
+    nodes.start_coordinators();
+    for Node { process, coordinator } in nodes.known.lock().values() {
         process.tasks.lock().spawn(process.life.run(Arc::clone(coordinator).end_hanging()));
     }
 }
 
 async fn restart_without_third(world: &mut World, nodes: &Arc<Nodes>) {
-    world.start(1).await;
-    world.start(2).await;
     for id in [1, 2] {
         sleep(HEALS_WITHIN).await;
         world.stop(id).await;
@@ -229,6 +232,15 @@ fn has_ended(world: &World) -> bool {
     let hosted = world.hosted();
     let is_led = |index| hosted.iter().any(|(_, own, one)| *own == index && one.check_leader(-1).is_ok());
     (0..PARTITIONS).all(is_led) && hosted.iter().all(|(.., one)| one.last_stable_offset() == one.log().end_offset())
+}
+
+async fn wait_for_ends(world: &World) {
+    for _ in 0..ENDS_WITHIN_SECONDS {
+        sleep(Duration::from_secs(1)).await;
+        if has_ended(world) {
+            break;
+        }
+    }
 }
 
 fn check(world: &World, case: Case) {
@@ -285,12 +297,7 @@ async fn play(case: Case) -> bool {
         }
     }
 
-    for _ in 0..ENDS_WITHIN_SECONDS {
-        sleep(Duration::from_secs(1)).await;
-        if has_ended(&world) {
-            break;
-        }
-    }
+    wait_for_ends(&world).await;
     check(&world, case);
 
     let has_ended = has_ended(&world);
@@ -361,6 +368,59 @@ fn no_transaction_ends_wrongly_wherever_the_logs_end() {
         eprintln!("waits for a person: {case:?}");
     }
     assert!(results.iter().all(|(_, result)| result.is_some()));
+}
+
+/// Returns whether a transaction that nobody has ended is read as committed.
+async fn use_epoch_again() -> bool {
+    const UNFINISHED: usize = 1;
+    let (mut world, nodes) = start(REPLICATED_STATE).await;
+    let mut first = Writer::start(&nodes, EPOCH_PER_TRANSACTION).await;
+    first.write(0).await.expect("written");
+    first.end(true).await.expect("decided");
+    sleep(Duration::from_secs(1)).await;
+
+    // Only broker 3 keeps a trace of the second producer.
+    let mut disks = BTreeMap::from([1, 2].map(|id| (id, world.machines.lock()[&id].copy_of_running())));
+    let second = Writer::start(&nodes, EPOCH_PER_TRANSACTION).await;
+    retry(async || second.produce(1, UNFINISHED).await).await.expect("written");
+    disks.insert(3, world.machines.lock()[&3].copy_of_running());
+    for id in BROKERS {
+        world.kill(id).await;
+    }
+    *world.machines.lock() = disks;
+
+    world.start(1).await;
+    world.start(2).await;
+    nodes.start_coordinators();
+    sleep(HEALS_WITHIN).await;
+    let mut third = Writer::start(&nodes, EPOCH_PER_TRANSACTION).await;
+    assert_eq!(third.producer, second.producer);
+    retry(async || third.produce(0, 2).await).await.expect("written");
+    third.end(true).await.expect("decided");
+
+    retry(async || third.produce(0, 3).await).await.expect("written");
+    restart_without_third(&mut world, &nodes).await;
+    let is_stable = |partition: &Partition| partition.last_stable_offset() == partition.log().end_offset();
+    assert!(world.hosted().iter().all(|(.., one)| is_stable(one)), "a later transaction waits for broker 3");
+
+    world.start(3).await;
+    start_ending_hanging(&nodes);
+    wait_for_ends(&world).await;
+    let (.., partition) = world.hosted().into_iter().find(|(_, index, _)| *index == 1).expect("hosted");
+    let numbers = values(&partition, i64::MAX);
+    assert!(numbers.values().any(|number| *number == UNFINISHED as i64));
+    let is_read =
+        stable(&partition).into_iter().any(|(offset, read)| read.is_some() && numbers[&offset] == UNFINISHED as i64);
+    for id in BROKERS {
+        world.kill(id).await;
+    }
+    is_read
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_epoch_that_is_used_again_commits_no_transaction_of_an_offline_partition() {
+    assert!(OldBug::ForgottenDoubt.put_back_during(use_epoch_again()).await);
+    assert!(!use_epoch_again().await);
 }
 
 /// All machines lose their unsynced writes just after the answer to EndTxn. The records are on the disks by then.
