@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from deposed import LONG_SESSIONS, REQUEST_TIMED_OUT, add_offsets, begin, committed, end
-from losses import create
+from losses import RECORDS, create, read, write
 from nodes import Cluster, Node, pause, resume, tool, until
 from quorum import leader, until_known
 from raw_batches import ask, send
@@ -23,6 +23,7 @@ TOPIC_RESOURCE = 2
 GROUP, TRANSACTION = 0, 1
 SET = 0
 DELETE = 1
+UNCLEAN = 1
 DYNAMIC_TOPIC_CONFIG = 1
 TOPIC_ID_TAG = 20_041
 INCONSISTENT_TOPIC_ID = 103
@@ -216,6 +217,25 @@ def test_an_overdue_change_that_waits_for_a_drain_is_dropped_when_its_client_lea
                 for node in (controller, other):
                     give_up(node, api, 0, request)
             assert first_partition(controller)["LeaderId"] == 3, f"{api} was carried out"
+
+
+def test_an_overdue_unclean_election_is_dropped_when_its_client_leaves() -> None:
+    with Cluster(voters=1, outside=2, settings=LONG_SESSIONS | {"min.insync.replicas": 1}) as cluster:
+        controller, complete, behind = cluster.nodes.values()
+        create(controller, "records", "2:3")
+        assert behind.stop() == 0
+        write(controller, "records", "first")
+        assert complete.stop() == 0
+        cluster.restart(behind)
+
+        election = {"ElectionType": UNCLEAN, "TopicPartitions": [{"Topic": "records", "Partitions": [0]}], "TimeoutMs": 60_000}
+        for node in (controller, behind):
+            with standing_still(controller):
+                give_up(node, "ElectLeaders", 1, election)
+            assert first_partition(controller)["LeaderId"] == -1
+
+        cluster.restart(complete)
+        assert read(controller, "records", "first") == RECORDS
 
 
 def test_an_overdue_change_with_a_topic_id_spares_a_new_topic_of_the_same_name() -> None:

@@ -66,6 +66,7 @@ const fn needs_client(key: ApiKey) -> bool {
             | ApiKey::IncrementalAlterConfigs
             | ApiKey::AlterPartitionReassignments
             | ApiKey::UnregisterBroker
+            | ApiKey::ElectLeaders
             | ApiKey::CreateAcls
             | ApiKey::DeleteAcls
             | ApiKey::AlterUserScramCredentials

@@ -21,6 +21,12 @@ pub async fn handle(
     context: &RequestContext,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
+    // It may wait long for the replicas' reports, or for a drain.
+    let elected = context.while_client_stays(elect(broker, context, request)).await;
+    elected.unwrap_or_else(|error| ElectLeadersResponse::default().with_error_code(error.code()))
+}
+
+async fn elect(broker: &Broker, context: &RequestContext, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let election = match request.election_type {
         0 => Election::Preferred,
         1 => Election::Unclean,
