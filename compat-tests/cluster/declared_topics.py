@@ -6,7 +6,7 @@ import threading
 import releases
 from joining import machines, ready
 from losses import read, write
-from nodes import Cluster, eventually, tool
+from nodes import Cluster, Node, eventually, tool
 from replication import in_sync
 
 
@@ -70,18 +70,46 @@ def test_without_balancing_a_declared_topic_gets_its_replicas_from_late_brokers(
         assert "ReplicationFactor: 1" in tool("topics", "--describe", "--topic", "chosen", node=first)
 
 
-def test_an_upgrade_shortens_a_declared_retention_only_if_the_file_was_edited() -> None:
-    for declared_ms, expected_ms in ((None, 9_000_000), (4_000_000, 4_000_000)):
-        cluster = Cluster(voters=1, kind=releases.of(releases.released(releases.VERSION_0_2)))
-        [node] = cluster.nodes.values()
-        declaration = cluster.folder / "topics.yaml"
-        declaration.write_text("topics: [{name: records, configs: {retention.ms: 5000000}}]")
+def declare(cluster: Cluster, retention_ms: int) -> None:
+    declaration = cluster.folder / "topics.yaml"
+    declaration.write_text(f"topics: [{{name: records, configs: {{retention.ms: {retention_ms}}}}}]")
+    for node in cluster.nodes.values():
         node.settings["ottla.bootstrap.file"] = declaration
-        with cluster:
-            tool("configs", "--alter", "--topic", "records", "--add-config", "retention.ms=9000000", node=node)
-            if declared_ms:
-                declaration.write_text(declaration.read_text().replace("5000000", str(declared_ms)))
-            assert node.stop() == 0
-            node.program = None
-            cluster.restart(node)
-            assert f"retention.ms={expected_ms}" in tool("topics", "--describe", "--topic", "records", node=node)
+
+
+def set_retention(node: Node, retention_ms: int) -> None:
+    tool("configs", "--alter", "--topic", "records", "--add-config", f"retention.ms={retention_ms}", node=node)
+
+
+def check_restart(cluster: Cluster, node: Node, expected_retention_ms: int) -> None:
+    assert node.stop() == 0
+    node.program = None
+    cluster.restart(node)
+    assert f"retention.ms={expected_retention_ms}" in tool("topics", "--describe", "--topic", "records", node=node)
+
+
+def test_an_upgrade_shortens_no_declared_retention() -> None:
+    cluster = Cluster(voters=1, kind=releases.of(releases.released(releases.VERSION_0_2)))
+    [node] = cluster.nodes.values()
+    declare(cluster, 5_000_000)
+    with cluster:
+        set_retention(node, 9_000_000)
+        # As a new pod gets its ConfigMap.
+        declare(cluster, 5_000_000)
+        check_restart(cluster, node, 9_000_000)
+
+        declare(cluster, 4_000_000)
+        check_restart(cluster, node, 4_000_000)
+
+
+def test_an_edited_declaration_shortens_a_retention_only_once_in_a_cluster() -> None:
+    cluster = Cluster(voters=1, outside=2)
+    first, second, third = cluster.nodes.values()
+    declare(cluster, 5_000_000)
+    with cluster:
+        declare(cluster, 4_000_000)
+        check_restart(cluster, second, 4_000_000)
+
+        set_retention(first, 5_000_000)
+        for node in (third, first, second):
+            check_restart(cluster, node, 5_000_000)

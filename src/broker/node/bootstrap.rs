@@ -12,9 +12,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 use kafka_protocol::messages::{CreatePartitionsRequest, IncrementalAlterConfigsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,8 +24,9 @@ use super::retention_note::policy::Policy;
 use crate::api::Broker;
 use crate::cluster::decide::configs::{self, ConfigChange, ConfigChanges, ConfigOp};
 use crate::cluster::decide::{SystemRandomness, no_quota, partitions};
-use crate::cluster::{ClusterError, ConfigResource, Topic};
-use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN};
+use crate::cluster::declared_configs::{self, DeclaredConfig};
+use crate::cluster::{ClusterError, ConfigResource, MetadataImage, Topic};
+use crate::config::meta_properties::LAST_RUN;
 use crate::config::{BrokerConfig, ConfigError, DeclaredTopic, TopicConfig, bootstrap, directory_history};
 use crate::peers::leader::Caller;
 use crate::types::blocking::may_block;
@@ -70,25 +69,15 @@ pub(super) fn declared(config: &BrokerConfig) -> Result<Vec<DeclaredTopic>, Conf
 
 pub(super) struct Declared {
     pub topics: Vec<DeclaredTopic>,
-    /// Counts only without the [`NOTE`], as at the first start after an upgrade.
-    may_be_edited: bool,
+    is_new_node: bool,
 }
 
 impl Declared {
     /// Call it before this start writes to the log directories.
     pub fn read(config: &BrokerConfig) -> Result<Self, ConfigError> {
         let is_new_node = !config.log_dirs().iter().any(|directory| directory.join(LAST_RUN).is_there());
-        let topics = declared(config)?;
-        Ok(Self { topics, may_be_edited: !is_new_node && !is_file_older_than_last_start(config) })
+        Ok(Self { topics: declared(config)?, is_new_node })
     }
-}
-
-/// Each start of a broker writes [`LAST_REGISTRATION`], also in 0.2.0. The file's ctime counts, because tools that
-/// install a new file can keep an old mtime.
-fn is_file_older_than_last_start(config: &BrokerConfig) -> bool {
-    let Some(file) = config.bootstrap_file.as_deref().and_then(|path| fs::metadata(path).ok()) else { return false };
-    let registration = fs::metadata(config.metadata_log_dir().join(LAST_REGISTRATION));
-    registration.is_ok_and(|start| (file.ctime(), file.ctime_nsec()) < (start.mtime(), start.mtime_nsec()))
 }
 
 /// The brokers of a new cluster register one by one. The first gives the others time, so that new topics get all replicas.
@@ -109,7 +98,7 @@ pub(super) async fn wait_for_brokers(broker: &Broker, declared: &[DeclaredTopic]
 
 /// Creates or changes the declared topics. Returns when their partitions have leaders.
 pub(super) async fn apply(broker: &Arc<Broker>, declared: &Declared) -> Result<(), DeclarationError> {
-    let Declared { topics: declared, may_be_edited } = declared;
+    let Declared { topics: declared, is_new_node } = declared;
     if declared.is_empty() {
         return Ok(());
     }
@@ -118,9 +107,11 @@ pub(super) async fn apply(broker: &Arc<Broker>, declared: &Declared) -> Result<(
     let directory = &config.metadata_log_dir();
     let now: Declarations = declared.iter().map(|topic| (topic.name.clone(), topic.configs.clone())).collect();
     let noted: io::Result<Option<Declarations>> = may_block(|| read_file(&path_in(directory, NOTE)));
+    let is_finalised = declared_configs::can_be_noted(&broker.cluster.image());
     let earlier = match &noted {
         Ok(Some(earlier)) => earlier,
-        Ok(None) if *may_be_edited => &Declarations::new(),
+        // Its last start declared nothing. Before, that start may have been of 0.2.0, which leaves no note.
+        Ok(None) if is_finalised && !is_new_node => &Declarations::new(),
         // Nothing shows that the file was edited.
         _ => &now,
     };
@@ -131,17 +122,44 @@ pub(super) async fn apply(broker: &Arc<Broker>, declared: &Declared) -> Result<(
             None => create(broker, wanted).await?,
             Some(there) => {
                 extend(broker, wanted, there).await?;
-                configure(broker, wanted, earlier.get(&wanted.name).map_or(&[], Vec::as_slice)).await?;
+                configure(broker, wanted, earlier).await?;
             }
         }
     }
 
+    if is_finalised {
+        broker.cluster.note_declared_configs(&news(&broker.cluster.image(), declared, earlier)).await?;
+    }
     if !noted.is_ok_and(|noted| noted.as_ref() == Some(&now))
         && let Err(error) = may_block(|| directory_history::write(directory, NOTE, &now))
     {
-        warn!(%error, "cannot note the declared topics, so the next start sets their configurations again");
+        warn!(%error, "cannot note the declared topics for the next start");
     }
     Ok(())
+}
+
+/// Whether somebody has just written this value into the file: neither this node's last start nor another node had it.
+fn is_edited(image: &MetadataImage, earlier: &Declarations, topic: &str, pair: &(String, String)) -> bool {
+    let (key, value) = pair;
+    let is_new_here = earlier.get(topic).is_none_or(|configs| !configs.contains(pair));
+    let is_new_for_all = match declared_configs::can_be_noted(image) {
+        true => declared_configs::noted(image, topic, key) != Some(value),
+        false => image.brokers().count() == 1,
+    };
+    is_new_here && is_new_for_all
+}
+
+/// What the other nodes must know of this node's declarations.
+fn news(image: &MetadataImage, declared: &[DeclaredTopic], earlier: &Declarations) -> Vec<DeclaredConfig> {
+    let mut news = Vec::new();
+    for DeclaredTopic { name, configs, .. } in declared {
+        for pair @ (key, value) in configs {
+            if declared_configs::noted(image, name, key).is_none() || is_edited(image, earlier, name, pair) {
+                news.push(DeclaredConfig { topic: name.clone(), key: key.clone(), value: value.clone() });
+            }
+        }
+    }
+    news
 }
 
 fn refused(wanted: &DeclaredTopic, reason: impl Into<String>) -> DeclarationError {
@@ -271,7 +289,7 @@ fn keeps_less(broker: &Broker, topic: &str, (key, value): &(String, String)) -> 
 async fn configure(
     broker: &Arc<Broker>,
     wanted: &DeclaredTopic,
-    earlier: &[(String, String)],
+    earlier: &Declarations,
 ) -> Result<(), DeclarationError> {
     let resource = ConfigResource::topic(wanted.name.as_str());
     let image = broker.cluster.image();
@@ -294,13 +312,13 @@ async fn configure(
             );
             return false;
         }
-        if earlier.contains(pair) && keeps_less(broker, &wanted.name, pair) {
+        if !is_edited(&image, earlier, &wanted.name, pair) && keeps_less(broker, &wanted.name, pair) {
             warn!(
                 topic = wanted.name,
                 key,
                 have,
                 declared = value,
-                "a declared topic has been changed to keep more records, and stays so. Change the declaration, or use `ottla configs`"
+                "a topic keeps more records than its declaration says, and stays so. To change that, use `ottla configs`"
             );
             return false;
         }

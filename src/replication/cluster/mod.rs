@@ -19,6 +19,7 @@ mod compare;
 pub mod controller;
 mod create_topics;
 pub mod decide;
+pub mod declared_configs;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod fixtures;
 mod forks;

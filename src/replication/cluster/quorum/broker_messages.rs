@@ -10,6 +10,7 @@ use crate::cluster::decide::losses::{FoundDirectory, Lacks, Losses};
 use crate::cluster::decide::plan::Usage;
 use crate::cluster::decide::rewinds::Rewind;
 use crate::cluster::decide::tails::Tail;
+use crate::cluster::declared_configs::{self, DeclaredConfig};
 use crate::cluster::metadata::balance::BALANCE_SINCE;
 use crate::cluster::metadata::format::{
     DISK_POLICY_SINCE, DRAINS_SINCE, FIRST_VERSION, REWINDS_SINCE, VERIFIED_DROPS_SINCE,
@@ -131,6 +132,7 @@ pub enum BrokerRequest {
         lagging: Vec<(TopicIdPartition, Replicas)>,
     },
     VoterStops(BrokerId),
+    NoteDeclaredConfigs(Vec<DeclaredConfig>),
 }
 
 impl BrokerRequest {
@@ -147,6 +149,7 @@ impl BrokerRequest {
             Self::ChangeArchive { request, .. } => request.change.since(),
             Self::UseSchemaIds(_) | Self::EndsWithTails { .. } | Self::RaiseMinInSync(_) => 7,
             Self::NoteRetention { .. } => crate::cluster::static_retention::NOTES_SINCE,
+            Self::NoteDeclaredConfigs(_) => declared_configs::NOTES_SINCE,
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
             Self::Drained(_) | Self::Disqualify { .. } | Self::VoterStops(_) => DRAINS_SINCE,
             Self::Usage { .. } | Self::WantReplicas { .. } => BALANCE_SINCE,
@@ -221,6 +224,7 @@ pub enum BrokerAnswer {
     /// The offset of an image that has the change.
     Disqualified(i64),
     VoterMayStop,
+    DeclaredConfigsNoted,
 }
 
 impl From<ApiError> for BrokerAnswer {

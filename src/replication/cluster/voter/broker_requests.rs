@@ -18,7 +18,7 @@ use crate::cluster::decide::{
 };
 use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::quorum::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat};
-use crate::cluster::{ApiError, ClusterError, Decision, MetadataImage, static_retention};
+use crate::cluster::{ApiError, ClusterError, Decision, MetadataImage, declared_configs, static_retention};
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// How often a registration looks whether the other brokers have connected.
@@ -107,6 +107,10 @@ impl Voter {
                 let decided = self.propose(move |image| static_retention::note(image, id, &defaults)).await;
                 decided.map(|_| BrokerAnswer::RetentionNoted)
             }
+            BrokerRequest::NoteDeclaredConfigs(configs) => self
+                .propose(move |_| declared_configs::note(&configs))
+                .await
+                .map(|_| BrokerAnswer::DeclaredConfigsNoted),
             BrokerRequest::RaiseMinInSync(count) => {
                 let decided = self.propose(move |image| configs::raise_default_min_in_sync(image, count)).await;
                 decided.map(|_| BrokerAnswer::MinInSyncRaised)

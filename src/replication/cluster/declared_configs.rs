@@ -1,0 +1,57 @@
+//! The metadata note the newest value that a node's file has declared for each configuration of a topic
+//! (`node/bootstrap.rs`). So an edit counts once, and not again when each other node starts with it.
+
+use serde::{Deserialize, Serialize};
+
+use super::metadata::record::Record;
+use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
+use super::{Cluster, ClusterError, ConfigResource, Decision, MetadataImage};
+
+/// No topic can have this name, so no client reaches its configuration.
+const RESOURCE_NAME: &str = "declared configs";
+
+/// The format version since which a controller takes such notes.
+pub(super) const NOTES_SINCE: u8 = 7;
+
+const NOTED_AT_ONCE: usize = 1000;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DeclaredConfig {
+    pub topic: String,
+    pub key: String,
+    pub value: String,
+}
+
+pub fn can_be_noted(image: &MetadataImage) -> bool {
+    image.format_version() >= NOTES_SINCE
+}
+
+pub fn noted<'a>(image: &'a MetadataImage, topic: &str, key: &str) -> Option<&'a str> {
+    image.configs(&ConfigResource::topic(RESOURCE_NAME))?.get(key_of(topic, key).as_str()).map(|value| &**value)
+}
+
+pub(super) fn note(configs: &[DeclaredConfig]) -> Decision<()> {
+    let record = |config: &DeclaredConfig| Record::ConfigChanged {
+        resource: ConfigResource::topic(RESOURCE_NAME),
+        key: key_of(&config.topic, &config.key).into(),
+        value: Some(config.value.as_str().into()),
+    };
+    Decision { records: configs.iter().map(record).collect(), reply: () }
+}
+
+fn key_of(topic: &str, key: &str) -> String {
+    format!("{topic}:{key}")
+}
+
+impl Cluster {
+    /// Needs [`can_be_noted`].
+    pub async fn note_declared_configs(&self, configs: &[DeclaredConfig]) -> Result<(), ClusterError> {
+        for some in configs.chunks(NOTED_AT_ONCE) {
+            match self.ask_leader(BrokerRequest::NoteDeclaredConfigs(some.to_vec())).await? {
+                BrokerAnswer::DeclaredConfigsNoted => {}
+                other => return Err(refusal(other)),
+            }
+        }
+        Ok(())
+    }
+}
