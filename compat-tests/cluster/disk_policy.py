@@ -212,6 +212,23 @@ def test_disk_policy_first_deletes_what_share_groups_have_read() -> None:
         assert (start(node, "a"), start(node, "b")) == (0, 0)
 
 
+@Schedule(seconds=30)
+def test_disk_policy_remembers_a_group_whose_coordinator_is_offline() -> None:
+    with small_disk(DELETE, outside=1) as cluster:
+        node, coordinator = cluster.nodes.values()
+        for topic, replica in (("__consumer_offsets", "2"), ("unread", "1"), ("busy", "1")):
+            create(node, topic, replica)
+        write(node, "unread", range(10))
+        tool("consumer-groups", "--reset-offsets", "--group", "billing", "--topic", "unread", "--to-earliest", "--execute", node=node)
+        write(node, "busy", range(300))
+
+        assert coordinator.stop() == 0
+        # So long an answer counts anyway.
+        time.sleep(10)
+        write(node, "busy", range(300))
+        assert start(node, "busy") > 300 and start(node, "unread") == 0
+
+
 def test_disk_policy_takes_records_soon_after_a_retention_is_lowered() -> None:
     with small_disk({"log.initial.task.delay.ms": "0"}) as cluster:
         node = cluster.nodes[1]

@@ -86,7 +86,7 @@ impl GroupCoordinator {
             match tokio::time::timeout(PATIENCE, self.read(partition, GroupShard::survey)).await {
                 Ok(Ok(groups)) => survey.groups.extend(groups),
                 // Another broker has become the leader meanwhile.
-                Ok(Err(ResponseError::NotCoordinator)) => {}
+                Ok(Err(ResponseError::NotCoordinator)) if !self.runtime.partitions().contains(&partition) => {}
                 Ok(Err(_)) | Err(_) => survey.missing_partitions.push(partition),
             }
         }

@@ -3,7 +3,7 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{ListGroupsRequest, OffsetFetchRequest};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::{debug, warn};
@@ -15,7 +15,8 @@ use crate::group::kinds::GroupKind;
 use crate::peers::brokers::Brokers;
 use crate::protocol::messages::{DescribeShareGroupOffsetsRequest, OffsetsOfGroupRequest};
 use crate::replica::Partition;
-use crate::types::BrokerId;
+use crate::types::topic_name::GROUP_METADATA_TOPIC;
+use crate::types::{BrokerId, LeaderEpoch};
 
 /// How long a group without members is active after its last commit. Other brokers do not tell that time, so their groups are active until their offsets expire.
 /// Share groups have no such time, so they are always active.
@@ -46,6 +47,12 @@ impl Reads {
         self.0.entry((Arc::clone(topic), partition)).or_default().push(read);
     }
 
+    fn add_all(&mut self, others: &Self) {
+        for (partition, reads) in &others.0 {
+            self.0.entry(partition.clone()).or_default().extend_from_slice(reads);
+        }
+    }
+
     pub fn of_partition(&self, partition: &Partition) -> &[Read] {
         self.0.get(&(Arc::clone(partition.topic()), partition.id().partition)).map_or(&[], Vec::as_slice)
     }
@@ -56,12 +63,21 @@ impl Reads {
     }
 }
 
+/// For each partition of `__consumer_offsets`. `None` if it is offline.
+type GroupLeaders = Vec<Option<(BrokerId, LeaderEpoch)>>;
+
+/// The last complete answer of another broker.
+struct Answer {
+    at: Instant,
+    leaders: GroupLeaders,
+    reads: Reads,
+}
+
 pub struct Survey {
     /// This broker, and the way to the others.
     coordinators: Option<(Arc<Broker>, Brokers)>,
     pub reads: Reads,
-    /// What the other brokers have answered.
-    others: Option<(Instant, Reads)>,
+    others: BTreeMap<BrokerId, Answer>,
     asked_at: Option<Instant>,
     rests_until: Option<Instant>,
     /// When the last survey without missing groups ended, or when the node started.
@@ -79,7 +95,7 @@ impl Survey {
         Self {
             coordinators: None,
             reads: Reads::default(),
-            others: None,
+            others: BTreeMap::new(),
             asked_at: None,
             rests_until: None,
             complete_at: Instant::now(),
@@ -100,9 +116,11 @@ impl Survey {
         }
 
         let began = Instant::now();
+        let leaders = self.group_leaders();
         let (own, is_own_complete) = self.ask_own().await;
-        let is_complete = self.ask_others().await && is_own_complete;
-        if is_complete {
+        let have_all_answered = self.ask_others(&leaders).await && is_own_complete;
+        // A group whose coordinator is offline or has moved meanwhile is in no answer.
+        if have_all_answered && !leaders.contains(&None) && leaders == self.group_leaders() {
             self.complete_at = Instant::now();
         } else if self.complete_at.elapsed() < PATIENCE {
             // A round that has waited for a silent broker is too old to delete anything, so the next ones must not wait.
@@ -117,13 +135,16 @@ impl Survey {
             self.complete_at = Instant::now();
         }
         self.reads = own;
-        if let Some((_, others)) = &self.others {
-            for (partition, reads) in &others.0 {
-                self.reads.0.entry(partition.clone()).or_default().extend_from_slice(reads);
-            }
-        }
+        self.others.values().for_each(|answer| self.reads.add_all(&answer.reads));
         self.asked_at = Some(Instant::now());
         true
+    }
+
+    fn group_leaders(&self) -> GroupLeaders {
+        let Some((broker, _)) = &self.coordinators else { return Vec::new() };
+        let image = broker.cluster.image();
+        let partitions = image.topic(GROUP_METADATA_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|state| image.is_active(state.leader).then_some((state.leader, state.leader_epoch))).collect()
     }
 
     async fn ask_own(&self) -> (Reads, bool) {
@@ -163,24 +184,35 @@ impl Survey {
         described.iter().all(|(_, progress)| progress.is_ok())
     }
 
-    /// Returns whether all brokers have answered.
-    async fn ask_others(&mut self) -> bool {
-        if self.others.as_ref().is_some_and(|(at, _)| at.elapsed() < OTHERS_COUNT_FOR) {
-            return true;
-        }
+    /// Returns whether all other coordinators have answered.
+    async fn ask_others(&mut self, leaders: &GroupLeaders) -> bool {
         let Some((own, brokers)) = &self.coordinators else { return true };
-        let image = own.cluster.image();
-        let others: Vec<BrokerId> = image.brokers().map(|broker| broker.id).filter(|id| *id != own.id).collect();
-        let mut reads = Reads::default();
-        for other in others.into_iter().filter(|id| image.is_active(*id)) {
-            let answered = Self::ask_other(brokers, other, &mut reads).await;
-            if !matches!(answered, Ok(true)) {
-                debug!(broker = other, ?answered, "a broker has not told of all its consumer groups");
-                return false;
+        let mut others: BTreeSet<BrokerId> = leaders.iter().flatten().map(|(id, _)| *id).collect();
+        others.remove(&own.id);
+        // The last answer of a broker that is gone stands in for the groups that have no coordinator now.
+        if !leaders.contains(&None) {
+            self.others.retain(|id, _| others.contains(id));
+        }
+
+        let mut is_complete = true;
+        for other in others {
+            let last = self.others.get(&other);
+            if last.is_some_and(|last| last.leaders == *leaders && last.at.elapsed() < OTHERS_COUNT_FOR) {
+                continue;
+            }
+
+            let mut reads = Reads::default();
+            match Self::ask_other(brokers, other, &mut reads).await {
+                Ok(true) => {
+                    drop(self.others.insert(other, Answer { at: Instant::now(), leaders: leaders.clone(), reads }))
+                }
+                answered => {
+                    debug!(broker = other, ?answered, "a broker has not told of all its consumer groups");
+                    is_complete = false;
+                }
             }
         }
-        self.others = Some((Instant::now(), reads));
-        true
+        is_complete
     }
 
     /// Returns false while the broker still loads groups.
@@ -188,13 +220,14 @@ impl Survey {
         let listed = brokers.send(broker, &ListGroupsRequest::default()).await?;
         let connection = brokers.connection(broker).await?;
         let version = connection.version_of::<OffsetFetchRequest>(NEWEST_BY_NAME)?;
+        let mut is_complete = listed.error_code == 0;
         for groups in listed.groups.chunks(GROUPS_PER_REQUEST) {
             let asked = groups.iter().map(|group| {
                 OffsetFetchRequestGroup::default().with_group_id(group.group_id.clone()).with_topics(None)
             });
             let request = OffsetFetchRequest::default().with_groups(asked.collect());
-            // A group with an error was deleted meanwhile, or has moved to another broker.
             for group in connection.send(&request, version).await?.groups {
+                is_complete &= is_answer(group.error_code);
                 let group_id: Arc<str> = Arc::from(group.group_id.as_str());
                 for topic in group.topics {
                     let name: Arc<str> = Arc::from(topic.name.as_str());
@@ -205,7 +238,6 @@ impl Survey {
             }
         }
 
-        let mut is_complete = listed.error_code == 0;
         for group in listed.groups.iter().filter(|group| group.group_type.as_str() == GroupKind::Share.name()) {
             is_complete &= Self::ask_other_share_group(brokers, broker, &group.group_id.as_str().into(), reads).await?;
         }
@@ -229,6 +261,16 @@ impl Survey {
         }
 
         let mut partitions = answer.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
-        Ok(partitions.all(|one| one.error_code != ResponseError::CoordinatorLoadInProgress.code()))
+        Ok(answer.groups.iter().all(|group| is_answer(group.error_code))
+            && partitions.all(|one| is_answer(one.error_code)))
     }
+}
+
+/// A group or a topic that was deleted meanwhile needs no records.
+fn is_answer(error_code: i16) -> bool {
+    use ResponseError::{GroupIdNotFound, UnknownTopicId, UnknownTopicOrPartition};
+    matches!(
+        ResponseError::try_from_code(error_code),
+        None | Some(GroupIdNotFound | UnknownTopicId | UnknownTopicOrPartition)
+    )
 }
