@@ -10,6 +10,7 @@ from folders import TRANSACTIONAL, Clients
 from hanging_transactions import SETTINGS, begin, lose_power, take_snapshot
 from losses import create, log_dirs
 from nodes import Cluster, Node, eventually, tool
+from snapshots import generation, rolled_back
 from wire import records
 
 
@@ -177,6 +178,23 @@ def test_an_open_transaction_outlasts_a_move_of_the_folder_and_a_power_failure()
 def test_a_single_node_fences_producers_if_its_controller_is_apart() -> None:
     with with_controller_apart(SETTINGS, brokers=1) as cluster:
         check_copy(cluster, cluster.nodes[2])
+
+
+def test_a_single_node_fences_producers_if_only_its_controller_notices_the_snapshot() -> None:
+    with with_controller_apart(SETTINGS | {"broker.heartbeat.interval.ms": 100}, brokers=1) as cluster:
+        node = cluster.nodes[2]
+        create(node, "records", "2")
+        producer = begin(node, "grows", "a part")
+        with rolled_back(node):
+            write(producer, "lost")
+            # The broker tells of one generation before it writes the next, and needs the controller to learn of a topic.
+            for number in range(3):
+                before = generation(node)
+                create(node, f"tick-{number}", "2")
+                eventually("the generation rises", lambda before=before: generation(node) != before)
+
+        cluster.restart(node)
+        assert_fenced(producer)
 
 
 def test_a_single_node_fences_producers_if_its_disk_takes_no_mark() -> None:

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::{last_run, membership};
 use crate::api::Broker;
-use crate::cluster::MetadataImage;
+use crate::cluster::{Cluster, MetadataImage};
 use crate::config::directory_history;
 use crate::config::directory_notes::DirectoryNotes;
 use crate::store::Health;
@@ -57,6 +57,11 @@ impl Note {
 /// The lowest generation of the directories whose broker was killed. The others show by their registration if they are old.
 pub(super) fn at_start(log_dirs: &[&DirectoryNotes]) -> Option<u64> {
     log_dirs.iter().filter(|notes| last_run::was_killed(notes)).map(|notes| Note::read(notes.path()).generation).min()
+}
+
+/// Whether a voter has seen a later generation than the one [`at_start`]. A file that cannot be read proves nothing.
+pub(super) fn went_back(at_start: Option<u64>, cluster: &Cluster) -> bool {
+    at_start.is_some_and(|generation| (1..cluster.highest_generation()).contains(&generation))
 }
 
 /// Whether a tool has restored the file with its old mtime. `rsync -a` does so, and skips the files of

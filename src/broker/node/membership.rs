@@ -416,7 +416,8 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
 
     broker.replicas.partitions().iter().for_each(|partition| partition.doubt_log_end());
     let (of_log_dirs, configured_count) = (last_run::of_log_dirs(&config, &notes), config.log_dirs().len());
-    broker.cluster.set_generation(generation::at_start(&of_log_dirs));
+    let generation = generation::at_start(&of_log_dirs);
+    broker.cluster.set_generation(generation);
     let needs_proof = broker.cluster.image().elects_only_with_proof();
     // Fencing stops transactional producers and some consumers, so a mere kill must not cause it.
     let certain_rewind = rewinds::find(&of_log_dirs, configured_count, false);
@@ -429,8 +430,9 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     notes.retain(|one| !offline.iter().any(|path| path == one.path()) || stays(one));
     let directories: Vec<PathBuf> = notes.iter().map(|one| one.path().to_owned()).collect();
     let found = last_run::begin_all(&config.log_dirs(), &notes, broker.cluster.incarnation_id(), needs_proof)?;
+    let is_witnessed = generation::went_back(generation, &broker.cluster);
     let fences_after =
-        if is_alone { rewinds::begin_fences(broker, certain_rewind.max(unfenced), &found) } else { None };
+        if is_alone { rewinds::begin_fences(broker, certain_rewind.max(unfenced), is_witnessed, &found) } else { None };
     let mut features = features::supported();
     if config.starts_cordoned() {
         features.insert(CORDONED.into(), (1, 1));

@@ -176,18 +176,25 @@ pub(super) fn unfenced(all: &[DirectoryNotes]) -> Option<Rewind> {
 }
 
 /// For the only broker, before it registers. If it went back, its coordinators fence their clients as they load.
-pub(super) fn begin_fences(broker: &Broker, rewind: Option<Rewind>, found: &[FoundDirectory]) -> Option<Rewind> {
+/// `is_witnessed`: whether a voter knows that.
+pub(super) fn begin_fences(
+    broker: &Broker,
+    rewind: Option<Rewind>,
+    is_witnessed: bool,
+    found: &[FoundDirectory],
+) -> Option<Rewind> {
     let config = broker.config();
     let image = broker.cluster.image();
 
-    // A broker that is no controller learns only from the metadata that it is a copy.
+    // A broker that is no controller learns only from the others that it is a copy, and only until it has registered.
     let by_metadata = of_directories(&image, broker.id, found).filter(|rewind| *rewind == Rewind::Whole);
-    if by_metadata.is_some() {
+    let by_others = by_metadata.max(is_witnessed.then_some(Rewind::Whole));
+    if by_others.is_some() {
         overrules::put(Mark::FencesAfterRestore, &config.metadata_log_dir(), true);
     }
 
     // A full disk may not take that mark.
-    let rewind = rewind.max(by_metadata)?;
+    let rewind = rewind.max(by_others)?;
     broker.groups.fence_at_load(&image, rewind);
 
     // A needless abort loses records too: Flink counts on a later commit of what it has written.
