@@ -13,7 +13,8 @@ use super::NodeError;
 use crate::cluster::metadata::lineage::Position;
 use crate::cluster::quorum::quorum_id::{self, FILE};
 use crate::cluster::{Cluster, MetadataImage};
-use crate::config::{BrokerConfig, meta_properties};
+use crate::config::BrokerConfig;
+use crate::config::meta_properties::{self, MetaError};
 
 /// The first line has two ids.
 const POSITION_AT: u64 = 2 * (uuid::fmt::Hyphenated::LENGTH as u64 + 1);
@@ -27,9 +28,13 @@ struct Note {
 }
 
 /// `rm -r data/*` leaves the hidden note. So it names its directory, and does not count for the next one.
-fn id_of(directory: &Path) -> Option<Uuid> {
-    let meta = meta_properties::read(directory).ok()??;
-    Some(meta.directory_id.unwrap_or_default())
+fn id_of(directory: &Path) -> Result<Option<Uuid>, MetaError> {
+    match meta_properties::read(directory) {
+        Ok(meta) => Ok(meta.map(|meta| meta.directory_id.unwrap_or_default())),
+        // Such a folder has not been adopted yet.
+        Err(MetaError::OfKafka { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 pub(super) fn read(config: &BrokerConfig) -> Result<Option<Uuid>, NodeError> {
@@ -49,15 +54,15 @@ fn read_note(config: &BrokerConfig) -> Result<Option<Note>, NodeError> {
     }
 
     let directory = config.metadata_log_dir();
-    read_in(&directory).map_err(|error| {
+    let Some(directory_id) = id_of(&directory)? else { return Ok(None) };
+    read_in(&directory, directory_id).map_err(|error| {
         let path = directory.join(FILE);
         let advice = format!("{}: {error}. Check that the right controllers run, and delete this file", path.display());
         NodeError::Io { what: "reading the id of the metadata quorum", source: io::Error::new(error.kind(), advice) }
     })
 }
 
-fn read_in(directory: &Path) -> io::Result<Option<Note>> {
-    let Some(directory_id) = id_of(directory) else { return Ok(None) };
+fn read_in(directory: &Path, directory_id: Uuid) -> io::Result<Option<Note>> {
     let text = match fs::read_to_string(directory.join(FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
@@ -104,8 +109,8 @@ pub(super) fn write(config: &BrokerConfig, image: &MetadataImage) -> Result<(), 
 }
 
 fn write_in(directory: &Path, quorum: Uuid) -> io::Result<()> {
-    let Some(directory_id) = id_of(directory) else { return Ok(()) };
-    if read_in(directory)?.is_some_and(|note| note.quorum == quorum) {
+    let Some(directory_id) = id_of(directory).map_err(io::Error::other)? else { return Ok(()) };
+    if read_in(directory, directory_id)?.is_some_and(|note| note.quorum == quorum) {
         return Ok(());
     }
 
