@@ -382,7 +382,7 @@ mod tests {
             expire_timestamp_ms: None,
             topic_id: Uuid::nil(),
             known_loss: None,
-            needs_fencing: true,
+            fencing: crate::group::records::Fencing::Always,
         }
     }
 

@@ -60,14 +60,38 @@ pub struct CommittedOffset {
     pub topic_id: Uuid,
     /// The last lost tail of its partition that this offset takes into account (`lost_tails.rs`).
     pub known_loss: Option<LeaderEpoch>,
-    /// Whether its consumer must be fenced after a lost tail (`shard/fencing.rs`).
-    pub needs_fencing: bool,
+    pub fencing: Fencing,
+}
+
+/// When the consumer of an offset must be fenced after a lost tail (`shard/fencing.rs`). The numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fencing {
+    /// It notices the loss by itself, or a fence would not stop its commits.
+    Never = 0,
+    Always = 1,
+    /// If the offset is beyond the loss. Its client checks leader epochs, but has none until it has read a record.
+    IfAhead = 2,
+}
+
+impl Fencing {
+    /// For an offset of which nothing else is known.
+    pub fn by_epoch(leader_epoch: LeaderEpoch) -> Self {
+        if leader_epoch < 0 { Self::Always } else { Self::Never }
+    }
+
+    fn parse(bytes: &[u8]) -> Self {
+        match bytes {
+            [0] => Self::Never,
+            [2] => Self::IfAhead,
+            _ => Self::Always,
+        }
+    }
 }
 
 impl CommittedOffset {
     /// The leader epoch, if the client notices by itself that a log was truncated (KIP-320).
     pub(super) fn checked_epoch(&self) -> Option<LeaderEpoch> {
-        (self.leader_epoch >= 0 && !self.needs_fencing).then_some(self.leader_epoch)
+        (self.leader_epoch >= 0 && self.fencing != Fencing::Always).then_some(self.leader_epoch)
     }
 
     /// The offset takes the lost tails up to this leader epoch into account.
@@ -137,7 +161,7 @@ pub fn group_tombstone(group: &str) -> CoordinatorRecord {
 }
 
 fn offset_value(value: &CommittedOffset) -> Bytes {
-    let fencing = (value.needs_fencing != (value.leader_epoch < 0)).then_some([u8::from(value.needs_fencing)]);
+    let fencing = (value.fencing != Fencing::by_epoch(value.leader_epoch)).then_some([value.fencing as u8]);
     if let Some(expire_timestamp_ms) = value.expire_timestamp_ms
         && value.known_loss.is_none()
         && fencing.is_none()
@@ -233,12 +257,12 @@ pub fn parse_offset(bytes: &[u8]) -> Result<CommittedOffset, FormatError> {
         if version == OFFSET_VALUE_WITH_EXPIRY { Some(reader.i64("the expire timestamp")?) } else { None };
     let mut topic_id = Uuid::nil();
     let mut known_loss = None;
-    let mut needs_fencing = leader_epoch < 0;
+    let mut fencing = Fencing::by_epoch(leader_epoch);
     if version >= 4 {
         reader.tagged_fields(|tag, value| match tag {
             TAG_TOPIC_ID => topic_id = Uuid::from_slice(value).unwrap_or_default(),
             TAG_KNOWN_LOSS => known_loss = value.try_into().ok().map(i32::from_be_bytes),
-            TAG_NEEDS_FENCING => needs_fencing = value == [1],
+            TAG_NEEDS_FENCING => fencing = Fencing::parse(value),
             TAG_EXPIRY => expire_timestamp_ms = value.try_into().ok().map(i64::from_be_bytes),
             _ => {}
         })?;
@@ -251,7 +275,7 @@ pub fn parse_offset(bytes: &[u8]) -> Result<CommittedOffset, FormatError> {
         expire_timestamp_ms: expire_timestamp_ms.filter(|ms| *ms != -1),
         topic_id,
         known_loss,
-        needs_fencing,
+        fencing,
     })
 }
 
@@ -358,7 +382,7 @@ mod tests {
             expire_timestamp_ms: None,
             topic_id: Uuid::from_u128(1),
             known_loss: None,
-            needs_fencing: false,
+            fencing: Fencing::Never,
         }
     }
 
@@ -429,7 +453,7 @@ mod tests {
             format!("0004 {start} 00000003 05 6d657461 00000000000003e8 01 00 10 00000000000000000000000000000001");
         assert_eq!(offset_value(&committed()), hex(&newest));
         let no_id = CommittedOffset { topic_id: Uuid::nil(), ..committed() };
-        let plain = CommittedOffset { leader_epoch: -1, needs_fencing: true, ..no_id.clone() };
+        let plain = CommittedOffset { leader_epoch: -1, fencing: Fencing::Always, ..no_id.clone() };
         let expiring = CommittedOffset { expire_timestamp_ms: Some(2000), ..plain.clone() };
         let with_expiry = format!("0001 {start} 0004 6d657461 00000000000003e8 00000000000007d0");
         assert_eq!(offset_value(&expiring), hex(&with_expiry));

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::classic::State;
 use super::kinds::{GroupKind, GroupState};
-use super::records::CommittedOffset;
+use super::records::{CommittedOffset, Fencing};
 
 #[derive(Clone, Debug)]
 pub struct CommitRequest {
@@ -77,7 +77,7 @@ impl CommitPartition {
             expire_timestamp_ms: retention_ms.map(|ms| now_ms.saturating_add(ms)),
             topic_id,
             known_loss: None,
-            needs_fencing: leader_epoch < 0,
+            fencing: Fencing::by_epoch(leader_epoch),
         }
     }
 }

@@ -31,7 +31,7 @@ use super::ended_transactions::EndedTransactions;
 use super::environment::Environment;
 use super::kinds::{Group, GroupKind};
 use super::offsets::{OffsetKey, OffsetUndo, Offsets, Topics};
-use super::records::{KEY_HIGHEST_KNOWN, Key, fenced_group_record, group_record, group_tombstone};
+use super::records::{Fencing, KEY_HIGHEST_KNOWN, Key, fenced_group_record, group_record, group_tombstone};
 use super::records::{parse_group, parse_key, parse_offset};
 use super::requests::ListedGroup;
 use super::share::records as share_records;
@@ -300,7 +300,9 @@ impl GroupShard {
             (Key::Offset { group, topic, partition }, Some(value)) => {
                 let mut value = parse_offset(value)?;
                 // The record may be from Kafka or an older version.
-                value.needs_fencing &= transaction.is_none();
+                if transaction.is_some() {
+                    value.fencing = Fencing::Never;
+                }
                 let group = match self.groups.get_key_value(group) {
                     Some((group, _)) => group.clone(),
                     None => {

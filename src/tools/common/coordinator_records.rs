@@ -153,7 +153,7 @@ fn open_members(group: &mut Json) {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use ottla_coordinators::group::records::{self, CommittedOffset, StoredGroup, StoredMember};
+    use ottla_coordinators::group::records::{self, CommittedOffset, Fencing, StoredGroup, StoredMember};
     use proptest::prelude::*;
     use uuid::Uuid;
 
@@ -166,7 +166,7 @@ mod tests {
             expire_timestamp_ms,
             topic_id,
             known_loss: None,
-            needs_fencing: true,
+            fencing: Fencing::Always,
         };
         let record = records::offset_record("g", "t", 3, &value);
         read(GROUP_RECORDS, &record.key, record.value.as_deref()).unwrap()

@@ -9,6 +9,7 @@ use crate::coordinator::records::Producer;
 use crate::group::classic::JoinReply;
 use crate::group::config::GroupConfig;
 use crate::group::consumer::partitions::Partitions;
+use crate::group::records::Fencing;
 use crate::group::simulation::{GROUP, MemberSim, World, commit_request};
 use crate::protocol::end_marker::EndMarker;
 
@@ -63,6 +64,26 @@ async fn a_member_that_checks_leader_epochs_stays() {
     assert_eq!(commit(&world, &member, NEW, 7).await, Ok(()));
 }
 
+/// It may have got that offset while the partition was offline. Then it has no leader epoch to check.
+#[tokio::test(start_paused = true)]
+async fn a_new_client_is_fenced_if_its_offset_has_no_epoch_and_is_beyond_the_loss() {
+    for (offset, outcome) in [(5, Ok(())), (6, Err(UnknownMemberId))] {
+        let mut world = World::new(GroupConfig::default()).await;
+        let member = world.stable_with_one(&mut MemberSim::new()).await;
+        let mut request = commit_request(GROUP, &member.member_id, member.generation, offset);
+        request.version = 9;
+        request.topics[0].partitions[0].leader_epoch = -1;
+        world.coordinator.commit_offsets(request).await.unwrap();
+
+        world.topics(|topics| topics.lose_tail("topic"));
+        world.fail_over().await;
+        assert_eq!(commit(&world, &member, NEW, 25).await, Err(CoordinatorLoadInProgress));
+        correct(&world).await.unwrap();
+        assert_eq!(world.committed().await, 5);
+        assert_eq!(commit(&world, &member, NEW, 25).await, outcome);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_fenced_member_cannot_commit_from_outside_the_group() {
     let (mut world, _) = member_at(10, OLD).await;
@@ -92,7 +113,7 @@ async fn a_group_that_commits_in_transactions_is_neither_held_nor_fenced() {
     send_offset(&world, 5).await;
 
     let pending = world.coordinator.read(world.partition(), |shard| shard.all_pending_offsets()).await.unwrap();
-    assert!(!pending[0].2.needs_fencing);
+    assert_eq!(pending[0].2.fencing, Fencing::Never);
     assert_eq!(world.heartbeat(&member).await, Ok(()));
 }
 

@@ -15,7 +15,7 @@ use crate::cluster::decide::rewinds::Rewind;
 use crate::group::classic::ClassicGroup;
 use crate::group::kinds::Group;
 use crate::group::offsets::OffsetKey;
-use crate::group::records::is_of_fenced_group;
+use crate::group::records::{Fencing, is_of_fenced_group};
 use crate::group::requests::CommitRequest;
 use crate::group::streams::StreamsGroup;
 use crate::types::LeaderEpoch;
@@ -34,19 +34,21 @@ const LOADED_FENCE_AGE_MS: i64 = 24 * 60 * 60 * 1000;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl GroupShard {
-    /// Whether the consumer that reads from this commit on would not notice a lost tail (KIP-320).
-    pub(super) fn misses_truncations(
-        &self,
-        request: &CommitRequest,
-        key: &OffsetKey,
-        leader_epoch: LeaderEpoch,
-    ) -> bool {
-        if request.generation < 0 && leader_epoch < 0 {
-            // A reset says nothing about the group's clients.
-            let before = self.offsets.get(&key.group, &key.topic, key.partition);
-            return before.is_none_or(|entry| entry.value.needs_fencing);
+    /// When the consumer that reads from this commit on would not notice a lost tail (KIP-320).
+    pub(super) fn fencing_of(&self, request: &CommitRequest, key: &OffsetKey, leader_epoch: LeaderEpoch) -> Fencing {
+        if leader_epoch >= 0 {
+            return if request.version < CHECKED_EPOCH_VERSION { Fencing::Always } else { Fencing::Never };
         }
-        request.version < if leader_epoch < 0 { ALWAYS_CHECKED_VERSION } else { CHECKED_EPOCH_VERSION }
+
+        let checks_epochs = match request.generation {
+            // A reset says nothing about the group's clients.
+            ..0 => self
+                .offsets
+                .get(&key.group, &key.topic, key.partition)
+                .is_some_and(|before| before.value.fencing != Fencing::Always),
+            _ => request.version >= ALWAYS_CHECKED_VERSION,
+        };
+        if checks_epochs { Fencing::IfAhead } else { Fencing::Always }
     }
 
     /// A fenced member of aiokafka commits its old position once more, without naming itself.
@@ -79,13 +81,16 @@ impl GroupShard {
         self.groups.get(&key.group).is_some_and(|group| group.member_count() > 0 && group.is_subscribed_to(&key.topic))
     }
 
-    /// Whether a member reads this partition that would not notice a lost tail.
-    pub(super) fn needs_fencing(&self, key: &OffsetKey) -> bool {
+    /// Whether a member reads this partition that would not notice a lost tail. `may_be_ahead`: of the committed offset.
+    pub(super) fn needs_fencing(&self, key: &OffsetKey, may_be_ahead: bool) -> bool {
         // Without an offset, a fenced member would follow `auto.offset.reset`, and could skip even more.
-        let committed = self.offsets.get(&key.group, &key.topic, key.partition);
-        committed.is_some_and(|entry| entry.value.needs_fencing)
-            && self.has_reader(key)
-            && !self.offsets.has_pending_in(&key.group)
+        let Some(committed) = self.offsets.get(&key.group, &key.topic, key.partition) else { return false };
+        let may_miss_loss = match committed.value.fencing {
+            Fencing::Never => false,
+            Fencing::IfAhead => may_be_ahead,
+            Fencing::Always => true,
+        };
+        may_miss_loss && self.has_reader(key) && !self.offsets.has_pending_in(&key.group)
     }
 
     /// Whether a member could skip records after the only broker went back.
@@ -93,7 +98,7 @@ impl GroupShard {
         // A node whose disk has lost writes uses leader epochs again, so no client can notice the loss.
         let is_restored = rewind >= Rewind::Whole;
         let keys = self.offsets.keys_of(group_id);
-        keys.iter().any(|key| if is_restored { self.has_reader(key) } else { self.needs_fencing(key) })
+        keys.iter().any(|key| if is_restored { self.has_reader(key) } else { self.needs_fencing(key, false) })
     }
 
     pub(super) fn fence_after_rewind(&mut self, group_id: Arc<str>, effects: &mut GroupEffects) {

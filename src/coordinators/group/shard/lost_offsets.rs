@@ -11,7 +11,7 @@ use tracing::warn;
 use super::{Followup, GroupEffects, GroupShard, ShardTimer};
 use crate::coordinator::partition_for;
 use crate::group::offsets::OffsetKey;
-use crate::group::records::{CommittedOffset, offset_record};
+use crate::group::records::{CommittedOffset, Fencing, offset_record};
 use crate::types::topic_name::GROUP_METADATA_TOPIC;
 
 pub const LOSS_MARK_PREFIX: &str = "__lost-offsets-";
@@ -77,7 +77,7 @@ impl GroupShard {
             expire_timestamp_ms: None,
             topic_id: self.environment.topics().image.topic_id(GROUP_METADATA_TOPIC).unwrap_or_default(),
             known_loss: None,
-            needs_fencing: true,
+            fencing: Fencing::Always,
         };
 
         effects.append(offset_record(&key.group, &key.topic, key.partition, &value));

@@ -7,7 +7,7 @@ use tracing::warn;
 use super::{Followup, GroupEffects, GroupShard};
 use crate::cluster::{MetadataImage, NO_LEADER};
 use crate::group::offsets::OffsetKey;
-use crate::group::records::{CommittedOffset, offset_record};
+use crate::group::records::{CommittedOffset, Fencing, offset_record};
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// The lost tails of a partition that an offset does not take into account.
@@ -33,7 +33,7 @@ impl GroupShard {
     /// [`CommittedOffset::known_loss`] for a new commit.
     ///
     /// # Errors
-    /// `CoordinatorLoadInProgress` if the commit may cover skipped records. Clients retry until they are fenced.
+    /// `CoordinatorLoadInProgress` if the commit may cover skipped records. Clients retry until the offset is checked.
     pub(super) fn known_loss(
         &self,
         image: &MetadataImage,
@@ -49,7 +49,7 @@ impl GroupShard {
         match self.offsets.get(&key.group, &key.topic, key.partition) {
             // The consumer may have read nothing since the loss.
             Some(before) if is_offline || before.value.offset == offset => Ok(before.value.known_loss),
-            Some(_) if self.needs_fencing(key) && self.outdated(image, key.clone()).is_some() => {
+            Some(_) if self.needs_fencing(key, true) && self.outdated(image, key.clone()).is_some() => {
                 Err(ResponseError::CoordinatorLoadInProgress)
             }
             _ => Ok(image.last_lost_tail(&id)),
@@ -88,7 +88,7 @@ impl GroupShard {
         }
 
         // A member may be further on than its commit. One batch has both changes, so no failover parts them.
-        if self.needs_fencing(&key) {
+        if self.needs_fencing(&key, offset > resumed_at) {
             self.fence_members(&key.group, effects);
         }
 
@@ -96,6 +96,9 @@ impl GroupShard {
         let mut value = CommittedOffset { known_loss: Some(losses.last), ..before.value.clone() };
         if value.offset > resumed_at {
             warn!(group = %key.group, topic = %key.topic, partition = key.partition, from = value.offset, to = resumed_at, "the partition has lost records that this group had read. Its offset goes back, so that it skips no new ones");
+            if value.checked_epoch().is_some() {
+                value.fencing = Fencing::IfAhead;
+            }
             value.offset = resumed_at;
             value.leader_epoch = -1;
         }

@@ -10,7 +10,7 @@ use crate::coordinator::records::Producer;
 use crate::group::classic::ClassicGroup;
 use crate::group::kinds::Group;
 use crate::group::offsets::{Entry, OffsetKey};
-use crate::group::records::{CommittedOffset, offset_record, offset_tombstone};
+use crate::group::records::{CommittedOffset, Fencing, offset_record, offset_tombstone};
 use crate::group::requests::{
     CommitRequest, CommitTopic, FetchRequest, FetchTopic, FetchedOffset, FetchedTopic, TopicPartitions, TopicResults,
 };
@@ -127,8 +127,10 @@ impl GroupShard {
                     partition: partition.index,
                 };
                 let mut value = partition.value(topic.topic_id, now_ms, request.retention_ms);
-                value.needs_fencing =
-                    transaction.is_none() && self.misses_truncations(request, &key, value.leader_epoch);
+                value.fencing = match transaction {
+                    Some(_) => Fencing::Never,
+                    None => self.fencing_of(request, &key, value.leader_epoch),
+                };
                 value.known_loss = match self.known_loss(&topics.image, &key, value.offset) {
                     Ok(known_loss) => known_loss,
                     Err(error) => {
