@@ -20,8 +20,8 @@ pub fn held_by(image: &MetadataImage, id: BrokerId) -> Option<String> {
     }
 }
 
-/// Says of which partitions the other complete replicas have all reported damage. The metadata do not show that: the last
-/// member of an ISR stays in it.
+/// Says of which partitions the other complete replicas have all reported damage, or are down and report nothing. The
+/// metadata do not show damage: the last member of an ISR stays in it.
 pub fn needed_for_mending(
     image: &MetadataImage,
     usage: &BTreeMap<BrokerId, Arc<Usage>>,
@@ -30,13 +30,15 @@ pub fn needed_for_mending(
     let is_needed = |partition: &TopicIdPartition, state: &PartitionState| {
         let is_damaged = |other: BrokerId| usage.get(&other).is_some_and(|usage| usage.damaged.contains(partition));
         let others = || state.replicas.iter().copied().filter(|other| *other != id && image.broker(*other).is_some());
-        let has_intact_copy = || others().any(|other| state.isr.contains(&other) && !is_damaged(other));
+        let may_be_damaged =
+            |other: BrokerId| is_damaged(other) || (is_counted_on(state, other) && !image.is_active(other));
+        let has_intact_copy = || others().any(|other| state.isr.contains(&other) && !may_be_damaged(other));
 
-        state.replicas.contains(&id) && others().any(is_damaged) && !has_intact_copy()
+        state.replicas.contains(&id) && others().any(may_be_damaged) && !has_intact_copy()
     };
     let named = name_partitions(image, &is_needed)?;
     Some(format!(
-        "Broker {id} may have the last intact copy of records that are damaged on the other replicas of these partitions: {named}"
+        "Broker {id} may have the last intact copy of records, because the other replicas of these partitions are damaged or down: {named}"
     ))
 }
 
