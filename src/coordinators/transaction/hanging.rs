@@ -23,6 +23,7 @@ use crate::client::calls::{AnsweredBy, Call, Needs, Tag};
 use crate::cluster::ApiError;
 use crate::coordinator::log::TransactionEnd;
 use crate::coordinator::runtime::Effects;
+use crate::log::LogError;
 use crate::log::last_markers::Position;
 use crate::log::producers::ProducerEntry;
 use crate::protocol::end_marker::EndMarker;
@@ -287,14 +288,18 @@ impl TransactionCoordinator {
     }
 
     /// The producer's open transaction in a partition that this broker leads.
-    fn find_open(&self, topic: &str, index: i32, producer_id: i64) -> Option<Open> {
-        let topic_id = self.markers.brokers.cluster.image().topic_id(topic)?;
-        let partition = self.markers.replicas.partition(topic_id, index)?;
-        Open::of(&partition, producer_id, &partition.log().producer(producer_id).ok()??)
+    fn find_open(&self, topic: &str, index: i32, producer_id: i64) -> Result<Option<Open>, LogError> {
+        let topic_id = self.markers.brokers.cluster.image().topic_id(topic);
+        let Some(partition) = topic_id.and_then(|id| self.markers.replicas.partition(id, index)) else {
+            return Ok(None);
+        };
+        let entry = partition.log().producer(producer_id)?;
+        Ok(entry.and_then(|entry| Open::of(&partition, producer_id, &entry)))
     }
 
+    /// False if that cannot be read, so that no marker is written.
     fn is_still_open(&self, open: &Open) -> bool {
-        self.find_open(&open.topic, open.partition, open.producer_id).as_ref() == Some(open)
+        self.find_open(&open.topic, open.partition, open.producer_id).is_ok_and(|now| now.as_ref() == Some(open))
     }
 
     /// `reported`: those for which the log has asked for a decision.
@@ -383,11 +388,12 @@ impl TransactionCoordinator {
     /// ones. Ends what those have left open. Otherwise it would become a part of the new transaction.
     ///
     /// # Errors
-    /// `CoordinatorNotAvailable` if a marker cannot be written now. If nobody knows which one, the producer is fenced.
+    /// `CoordinatorNotAvailable` if a log cannot be read, or a marker cannot be written now. If nobody knows which one, the producer is fenced.
     pub async fn end_older(&self, id: &str, producer: Producer, partitions: &Partitions) -> Result<(), ResponseError> {
         for (topic, indexes) in partitions {
             for index in indexes {
-                if let Some(open) = self.find_open(topic, *index, producer.id) {
+                let open = self.find_open(topic, *index, producer.id);
+                if let Some(open) = open.map_err(|_| ResponseError::CoordinatorNotAvailable)? {
                     self.end_if_older(id, producer, &open).await.ok_or(ResponseError::CoordinatorNotAvailable)?;
                 }
             }
