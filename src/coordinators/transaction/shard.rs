@@ -125,6 +125,8 @@ pub struct TransactionShard {
     is_ours: Arc<AtomicBool>,
     /// The partitions that have not answered the survey. `None`: all.
     unheard: Option<Partitions>,
+    /// See [`Findings::doubted`](super::survey::Findings::doubted).
+    doubted: BTreeSet<Arc<str>>,
     pub(super) losses: Losses,
     /// Producer ids that [`Self::retire`] has ended, each with its ongoing transaction if that was surely undecided.
     pub(super) retired: HashMap<i64, Option<Arc<Transaction>>>,
@@ -163,6 +165,7 @@ impl TransactionShard {
             known: HashMap::default(),
             is_ours,
             unheard: None,
+            doubted: BTreeSet::new(),
             losses: Losses::default(),
             retired: HashMap::default(),
             undecided_from: HashMap::default(),
@@ -489,7 +492,8 @@ impl TransactionShard {
         let producer_id = known.producer.id;
         let mut is_undecided = known.phase == Phase::Ongoing && !self.is_outdated(id);
         if let Some(behind) = self.behind(id) {
-            is_undecided &= behind.loaded.phase != Phase::Ongoing;
+            let has_ended_loaded = self.known.get(id).is_some_and(|known| known.loaded_offset.is_none());
+            is_undecided &= behind.loaded.phase != Phase::Ongoing || has_ended_loaded;
             Arc::make_mut(&mut forgotten.receipts).lost_from_epoch = Some(behind.lost_from_epoch());
         }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::{Delay, TransactionEffects, TransactionShard};
+use super::{Delay, Known, TransactionEffects, TransactionShard};
 use crate::transaction::state::{EPOCH_PER_TRANSACTION, NO_PRODUCER_ID, Partitions, Phase, Refusal, Transaction};
 use crate::transaction::survey::{Behind, Findings, Survey};
 
@@ -65,6 +65,8 @@ impl TransactionShard {
         // Once the survey has reported, only doubted ids still count as loaded.
         let doubted_from = noted.or(self.unheard.as_ref().map(|_| before.epoch));
         let from_epoch = match &known.standing {
+            // No survey has asked about it. Its fence takes the doubt over.
+            Standing::Newest if self.is_doubtful(id) => noted,
             Standing::Newest => None,
             Standing::Behind(behind) => noted.or(Some(behind.lost_from_epoch())),
             _ if next.producer.id != before.id => doubted_from.map(|_| 0),
@@ -86,9 +88,8 @@ impl TransactionShard {
 
     /// Whether a silent partition may have a later transaction than the loaded one.
     pub(super) fn may_have_gone_on(&self, id: &str) -> bool {
-        self.known
-            .get(id)
-            .is_some_and(|known| matches!(known.standing, Standing::LoadedIdle) && known.loaded_offset.is_some())
+        let is_loaded = |known: &Known| matches!(known.standing, Standing::LoadedIdle) && known.loaded_offset.is_some();
+        self.doubted.contains(id) && self.known.get(id).is_some_and(is_loaded)
     }
 
     pub(super) fn check_surveyed(&mut self, id: &str, partitions: &Partitions) -> Result<(), Delay> {
@@ -130,6 +131,7 @@ impl TransactionShard {
             }
             self.catch_up(&id, effects);
         }
+        self.doubted = findings.doubted;
         Ok(())
     }
 

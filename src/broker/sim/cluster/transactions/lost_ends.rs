@@ -398,6 +398,10 @@ async fn use_epoch_again() -> bool {
     retry(async || third.produce(0, 2).await).await.expect("written");
     third.end(true).await.expect("decided");
 
+    restart_without_third(&mut world, &nodes).await;
+    third.producer = second.producer;
+    third.end(true).await.expect("a repeated EndTxn waits for broker 3");
+
     retry(async || third.produce(0, 3).await).await.expect("written");
     restart_without_third(&mut world, &nodes).await;
     let is_stable = |partition: &Partition| partition.last_stable_offset() == partition.log().end_offset();
