@@ -252,6 +252,20 @@ def test_a_restart_in_an_outage_does_not_forget_a_lost_object(minio):
 
 
 @Schedule(seconds=20)
+def test_a_restart_in_an_outage_does_not_forget_the_losses_of_a_claimed_bucket(minio):
+    @contextlib.contextmanager
+    def claim_empty_bucket(site, topic):
+        for key in topic.segments(minio):
+            minio.delete(key)
+        with minio.proxy.failing(lambda request: Fault.DROP if request.method == "PUT" and topic.folder in request.target else None):
+            site.bucket("claim", "--yes")
+            eventually("the broker knows of the loss", lambda: "the bucket lacks records" in why(site.node))
+            yield
+
+    check_restart_in_outage_keeps_last_copy(minio, claim_empty_bucket)
+
+
+@Schedule(seconds=20)
 def test_a_restart_in_an_outage_does_not_forget_that_the_bucket_has_vanished(minio):
     @contextlib.contextmanager
     def vanish(site, _):

@@ -61,7 +61,7 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
         let has_vanished = archiver.replicas.bucket().is_some_and(|bucket| bucket.objects().has_vanished());
         let was_gone = std::mem::replace(&mut maintenance.has_vanished, has_vanished);
         for partition in archiver.replicas.partitions().iter().filter(|partition| partition.archive().is_some()) {
-            if has_vanished {
+            if has_vanished || is_claimed {
                 partition.suspect_all();
             }
             // Evictions must not wait for the end of a backoff when the bucket is back.

@@ -56,8 +56,15 @@ pub(super) async fn run(archiver: &Archiver, partition: &Partition) -> Result<()
     }
     let Ok(leadership) = partition.check_leader(-1) else { return check_suspects(archiver, partition).await };
 
-    let holes = audit(archiver, partition, leadership.leader_epoch, partition.log().epochs()?).await?;
-    holes.into_iter().next().map_or(Ok(()), |hole| Err(ArchiveError::NoCopy(hole)))
+    let audited = audit(archiver, partition, leadership.leader_epoch, partition.log().epochs()?).await;
+    let result =
+        audited.and_then(|holes| holes.into_iter().next().map_or(Ok(()), |hole| Err(ArchiveError::NoCopy(hole))));
+
+    // A replica that was away has not heard of the loss. Without a suspect, it could evict the last copy in an outage.
+    if let (Err(_), Some(offset)) = (&result, partition.suspects().first()) {
+        Peers::new(archiver, partition.id()).report_lost(*offset).await;
+    }
+    result
 }
 
 /// For a follower. It keeps a suspect only while its own disk has the records.
@@ -103,7 +110,7 @@ pub(super) async fn audit(
     let _alone = partition.chain_lock().write().await;
     let bucket = &archiver.replicas.archiving().bucket()?.retrying();
     let archive = &*partition.archive().unwrap_or_default();
-    let suspects = partition.suspects();
+    let mut suspects = partition.suspects();
     // A replica that does not lead yet may have compacted another history.
     let is_outdated = partition.check_leader(leader_epoch).is_ok() && partition.is_chain_outdated(archive)?;
     let needs_new_chain = is_outdated || lacks_tiered_chain(partition);
@@ -120,6 +127,11 @@ pub(super) async fn audit(
     // Readers do not use a whole chain, however intact it is.
     let mut holes = if needs_new_chain { vec![offsets.clone()] } else { inventory.uncovered(offsets.clone()) };
     if let Some(first) = holes.first() {
+        if !needs_new_chain {
+            // The upload may have to wait for long.
+            clear_found(archiver, partition, &mut suspects, &holes);
+            suspects.extend(suspect_last_copies(partition, &holes));
+        }
         check_may_upload(archiver, first, is_whole)?;
         holes = if is_whole {
             upload_anew(archiver, partition, leader_epoch, archive).await?;
@@ -134,13 +146,28 @@ pub(super) async fn audit(
         };
     }
 
-    let is_lost = |offset: i64| holes.iter().any(|hole| hole.contains(&offset));
-    suspects.into_iter().filter(|offset| !is_lost(*offset)).for_each(|offset| partition.clear_suspect(offset));
+    clear_found(archiver, partition, &mut suspects, &holes);
     if holes.is_empty() {
         archiver.replicas.archiving().bucket()?.forget_lost(partition.id());
     }
-    archiver.replicas.archiving().to_evict.add(partition.id());
     Ok(holes)
+}
+
+/// Clears those of the suspects that are in no hole.
+fn clear_found(archiver: &Archiver, partition: &Partition, suspects: &mut Vec<i64>, holes: &[Range<i64>]) {
+    let is_found = |offset: &mut i64| !holes.iter().any(|hole| hole.contains(offset));
+    suspects.extract_if(.., is_found).for_each(|offset| partition.clear_suspect(offset));
+    archiver.replicas.archiving().to_evict.add(partition.id());
+}
+
+/// Makes each hole suspect whose records are on this disk, and returns these offsets.
+fn suspect_last_copies(partition: &Partition, holes: &[Range<i64>]) -> Vec<i64> {
+    let local_start = partition.log().start_offset();
+    let on_disk = holes.iter().filter(|hole| hole.end > local_start);
+    let offsets: Vec<i64> = on_disk.map(|hole| hole.start.max(local_start)).collect();
+
+    offsets.iter().for_each(|offset| partition.suspect(*offset));
+    offsets
 }
 
 /// How far the chain must reach that replaces an outdated one. Fails until the disk can give its part.

@@ -97,7 +97,7 @@ impl Partition {
         self.archive.evidence.0.lock().suspects.extend(offsets);
     }
 
-    /// The bucket is gone, and may have lost everything.
+    /// The bucket is gone or newly claimed, and may have lost everything.
     pub(crate) fn suspect_all(&self) {
         let start_offset = self.log.start_offset().max(self.start_offset());
         let chain_end = self.archive().and_then(|archive| archive.tiered().map(Chain::end_offset));
