@@ -17,8 +17,8 @@ use crate::replica::{Partition, ReplicaManager, rows};
 impl Attempt<'_> {
     /// Adds what the archive has to the patch. `None` if it has none of these offsets.
     pub(super) async fn ask_archive(&self, patch: &mut Patch) -> Result<Option<Answer>, LogError> {
-        let chain = self.partition.archive().and_then(|archive| archive.chain);
-        let chain_number = chain.map(|chain| chain.first_number.cast_signed());
+        let (chain, version) = self.partition.versioned_chain().unzip();
+        let chain_number = version.map(u64::cast_signed);
         if awaits_tombstones(self.partition) {
             self.note_replaced_chain(chain_number).await?;
         }

@@ -20,7 +20,7 @@ use crate::bucket::BucketError;
 use crate::bucket::cache::{Cold, Source};
 use crate::bucket::segment::Block;
 use crate::cluster::MetadataImage;
-use crate::cluster::metadata::archive::Archive;
+use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::cluster::metadata::{purged_ends, rebuilt_numbers};
 use crate::log::LogError;
 use crate::log::archived::{Archived, ArchivedLog};
@@ -60,6 +60,11 @@ pub(in crate::replica) struct ArchiveNotes {
 impl ArchiveNotes {
     pub fn of(image: &MetadataImage, id: TopicIdPartition) -> Self {
         Self { purged_end: purged_ends::get(image, id), rebuilt_number: rebuilt_numbers::get(image, id) }
+    }
+
+    /// A chain that replaces an outdated one keeps its first number if it has a hole, or one of its objects.
+    fn version_of(self, chain: &Chain) -> u64 {
+        chain.first_number.max(self.rebuilt_number)
     }
 }
 
@@ -252,10 +257,14 @@ impl Partition {
             return Err(not_located(offsets.start));
         }
 
-        // A chain that replaces an outdated one keeps its first number if it has a hole, or one of its objects.
-        let version = chain.first_number.max(known.notes.rebuilt_number);
-        let source = Source { id: self.id(), version, newest: chain.newest };
+        let source = Source { id: self.id(), version: known.notes.version_of(chain), newest: chain.newest };
         Ok(Some(ArchivedLog { bucket: Arc::clone(known.archiving.bucket()?), source, offsets }))
+    }
+
+    /// The chain, and a number that changes when it is replaced.
+    pub(in crate::replica) fn versioned_chain(&self) -> Option<(Chain, u64)> {
+        let known = self.known_archive()?;
+        known.archive.chain.map(|chain| (chain, known.notes.version_of(&chain)))
     }
 
     /// The first record at or after `timestamp_ms` and below `end_offset`.
