@@ -398,7 +398,7 @@ pub(super) fn has_kept_files(root: &Path) -> io::Result<bool> {
 
     for folder in fs::read_dir(root)? {
         let folder = folder?.path();
-        if !folder.is_there_as_folder() {
+        if !fs::metadata(&folder)?.is_dir() {
             continue;
         }
         for file in fs::read_dir(folder)? {

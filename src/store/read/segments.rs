@@ -13,7 +13,7 @@ use crate::format::record_file::{FileKind, file_name, index_names};
 use crate::format::segment::{Indexes, Part, are_intact, divide};
 use crate::index::values::{Row, RunValue};
 use crate::io::Through;
-use crate::io::errors::is_shortage;
+use crate::io::errors::{is_loss, is_shortage};
 use crate::types::limits::RUN_TARGET_BYTES;
 use crate::{LocalId, RunInfo, StoreError};
 
@@ -138,12 +138,15 @@ impl Reader {
         let runs = self.division(row.file_id, segment)?;
         let is_damaged = |run: &Part| {
             let file = self.disk.open_for_read(&file_name(row.file_id), Through::Cache);
-            let bytes = file.and_then(|file| file.read_at(run.position, run.length_bytes as usize));
-            !bytes.is_ok_and(|bytes| are_intact(&bytes, run.base_offset..=run.last_offset))
+            match file.and_then(|file| file.read_at(run.position, run.length_bytes as usize)) {
+                Ok(bytes) => Ok(!are_intact(&bytes, run.base_offset..=run.last_offset)),
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound || is_loss(&error) => Ok(true),
+                Err(error) => Err(StoreError::Io { file: self.name_of(row.file_id), what: error.to_string() }),
+            }
         };
 
         let replaced = runs.iter().find(|run| Some(run.base_offset) == replaced_offset);
-        let may_store = is_complete(&runs, segment) || replaced.is_some_and(is_damaged);
+        let may_store = is_complete(&runs, segment) || replaced.map_or(Ok(false), is_damaged)?;
         Ok(may_store.then(|| live_runs(runs, row, from_offset).collect()))
     }
 
