@@ -6,6 +6,7 @@ import os
 import pathlib
 import re
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 
 from damage import record_files, values
@@ -240,20 +241,43 @@ def test_a_follower_compares_its_unreadable_log_again() -> None:
         assert "different records of one leader epoch" in follower.log
 
 
-@Schedule(seconds=10)
-def test_the_mender_hides_no_fork_in_a_file_with_a_wrong_permission() -> None:
+def forbid_file(cluster: Cluster, node: Node, name: str) -> pathlib.Path:
+    """From its next start on, the node may not read the file with these records."""
     require("setpriv")
     require_root("run a broker as another user")
+    # Root reads every file.
+    cluster.folder.chmod(0o755)
+    run("chown", "-R", "65534", str(node.folder))
+    node.within = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
+    [file] = files_with(node, name)
+    file.chmod(0)
+    return file
+
+
+@Schedule(seconds=10)
+def test_a_leader_replaces_no_forbidden_file_with_a_fork() -> None:
+    with forked_follower() as cluster:
+        quorum, new_leader, former_leader = cluster.nodes.values()
+        file = forbid_file(cluster, new_leader, "lost")
+        cluster.restart(new_leader)
+        tool("leader-election", "--election-type", "unclean", "--topic", "records", "--partition", 0, node=quorum)
+        cluster.restart(former_leader)
+        eventually("the mender has begun", lambda: "cannot get missing records yet" in new_leader.log, 30)
+        # It tries each second, and nothing shows that it leaves the records alone.
+        time.sleep(2)
+
+        file.chmod(0o644)
+        until_in_sync(cluster, 2, "records")
+        assert values(quorum) == written("common", "lost")
+
+
+@Schedule(seconds=10)
+def test_the_mender_hides_no_fork_in_a_file_with_a_wrong_permission() -> None:
     with forked_follower() as cluster:
         _, follower, leader = cluster.nodes.values()
         cluster.restart(leader)
 
-        # Root reads every file.
-        cluster.folder.chmod(0o755)
-        run("chown", "-R", "65534", str(follower.folder))
-        follower.within = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
-        [file] = files_with(follower, "lost")
-        file.chmod(0)
+        file = forbid_file(cluster, follower, "lost")
         cluster.restart(follower)
         eventually("it waits", lambda: re.search("until it can compare.*Permission denied", follower.log), 30)
         eventually("the mender leaves the records alone", lambda: "cannot get missing records yet" in follower.log, 30)

@@ -157,6 +157,11 @@ fn is_passing(error: &ReplicaError) -> bool {
     )
 }
 
+/// Such a run may be intact, and differ from another replica's. Once it is replaced, no comparison would show that.
+fn is_unreadable(patch: &Patch) -> bool {
+    patch.damage.as_ref().is_some_and(|error| !error.is_damage())
+}
+
 /// The producer and the first offset of each aborted transaction.
 fn aborted_in(data: &PartitionData) -> Vec<(i64, i64)> {
     data.aborted_transactions.iter().flatten().map(|one| (one.producer_id.0, one.first_offset)).collect()
@@ -420,11 +425,8 @@ impl<'a> Attempt<'a> {
         if !is_damaged && !has_holes && !self.is_compacted {
             return Ok(Outcome::Done);
         }
-        // Such a run may be intact, and differ from the leader's. Once it is replaced, no comparison would show that.
-        let is_unreadable = patch.damage.as_ref().is_some_and(|error| !error.is_damage());
-        // Without a leader nobody compares, and the election may wait for this log.
         let follows = self.state.has_leader() && !self.leads();
-        if is_unreadable && follows && !self.partition.is_compared_in(self.state.leader_epoch) {
+        if is_unreadable(patch) && follows && !self.partition.is_compared_in(self.state.leader_epoch) {
             return Ok(Outcome::Awaited);
         }
         let Some(mut answers) = self.ask_replicas(patch).await? else {
@@ -521,6 +523,14 @@ impl<'a> Attempt<'a> {
                 false => patch.first_missing(patch.offsets.start).is_some(),
             };
             if !(is_followed || lacks_offsets || (self.is_compacted && answers.is_empty())) {
+                continue;
+            }
+            // Only the replicas in the ISR have surely compared their logs.
+            if is_unreadable(patch) && !self.state.isr.contains(&source) {
+                if is_followed {
+                    return Ok(None);
+                }
+                answers.push((source, Answer::Silent));
                 continue;
             }
 
