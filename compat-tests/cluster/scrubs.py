@@ -16,7 +16,7 @@ from disk_policy import small_disk
 from disks import store
 from doubt import commit
 from filled_disks import fill
-from load import consumer, flush, read_all
+from load import Reader, consumer, flush, read_all
 from losses import RECORDS, create, log_dirs, write
 from moved_leaders import Writer, describe
 from nodes import Cluster, Node, eventually, free_ports, pause, resume, tool, until
@@ -230,21 +230,33 @@ def test_damage_that_waits_for_a_replica_is_not_forgotten_in_a_restart() -> None
         assert values(first) == written
 
 
-def test_a_leader_whose_scrub_finds_damage_waits_for_a_follower_that_lags() -> None:
-    with Cluster(voters=1, outside=2, settings=OFTEN | {"broker.session.timeout.ms": 60_000}) as cluster:
+def check_damaged_leader_waits_for_a_follower_that_lags(is_found_by_scrub: bool) -> None:
+    scrub = OFTEN if is_found_by_scrub else {"ottla.disk.scrub.interval.ms": -1}
+    with Cluster(voters=1, outside=2, settings=scrub | {"broker.session.timeout.ms": 60_000}) as cluster:
         first, leader, follower = cluster.nodes.values()
         create(first, "records", "2:3")
         writer = Writer(leader)
         writer.write(1, padding_bytes=100)
         eventually("it is committed", lambda: values(first))
+        if not is_found_by_scrub:
+            # Otherwise the reader gets the record from memory.
+            assert leader.stop() == 0
+            cluster.restart(leader)
+            until_in_sync(cluster, 2, "records")
+            tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=first)
 
         pause(follower)
         # The fetch that waits at the leader takes the first write along.
         writer.write(1)
         writer.write(10)
         rot(leader, b"x" * 100)
-        eventually("it is found", lambda: "the scrub has found" in leader.log, 30)
-        # A reader's finding would depose it after one second.
+        if is_found_by_scrub:
+            eventually("it is found", lambda: "the scrub has found" in leader.log, 30)
+        else:
+            reader = Reader(leader.bootstrap, "records", 1).start()
+            eventually("it is found", lambda: "records are damaged" in leader.log, 30)
+            reader.stop()
+        # A leader that did not wait would be deposed after one second.
         time.sleep(4)
         assert "\tLeader: 2\t" in describe(first)
 
@@ -252,6 +264,14 @@ def test_a_leader_whose_scrub_finds_damage_waits_for_a_follower_that_lags() -> N
         eventually("it is mended", lambda: "has all records again" in leader.log, 30)
         until_in_sync(cluster, 2, "records")
         writer.check(first)
+
+
+def test_a_leader_whose_scrub_finds_damage_waits_for_a_follower_that_lags() -> None:
+    check_damaged_leader_waits_for_a_follower_that_lags(is_found_by_scrub=True)
+
+
+def test_a_leader_whose_reader_finds_damage_waits_for_a_follower_that_lags() -> None:
+    check_damaged_leader_waits_for_a_follower_that_lags(is_found_by_scrub=False)
 
 
 def test_replicas_mend_compacted_transactional_and_internal_topics_for_each_other() -> None:

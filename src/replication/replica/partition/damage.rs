@@ -274,7 +274,10 @@ impl Partition {
     /// A read has failed. If records are damaged, this replica leaves the in-sync replicas, and copies them from others.
     /// Returns whether the reader should try again, because that is under way.
     pub fn read_failed(&self, error: &LogError) -> bool {
-        self.note_damage(error, None, &self.pending_changes.lost)
+        let pending = &self.pending_changes;
+        let is_committed = error.failed_run().is_some_and(|run| run.last_offset < self.high_watermark());
+        let can_drain = is_committed && self.check_leader(-1).is_ok();
+        self.note_damage(error, None, if can_drain { &pending.scrubbed } else { &pending.lost })
     }
 
     /// As [`Self::read_failed`], for a run that ends at `end_offset`. A search of the whole log could keep this replica out
