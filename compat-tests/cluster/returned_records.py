@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import Iterator
 
 from confluent_kafka import Producer
-from damage import values
+from damage import record_files, values
 from disks import store
 from losses import create, write
 from nodes import Cluster, Node, eventually, pause, resume, tool
@@ -128,6 +128,10 @@ def test_the_last_intact_copy_is_not_unregistered_while_the_damaged_broker_resta
         assert damaged.stop() == 0
         until_down(controller, damaged)
         check_refused()
+        # It forgets all reports.
+        assert controller.stop() == 0
+        cluster.restart(controller)
+        check_refused()
 
         # Nobody reads the damaged records now.
         seen = len(damaged.log)
@@ -140,6 +144,22 @@ def test_the_last_intact_copy_is_not_unregistered_while_the_damaged_broker_resta
         eventually("it is mended", lambda: MENDED in damaged.log[seen:], 30)
         until_in_sync(cluster, 2, "records")
         check_served_without_node_3(cluster, written)
+
+
+@Schedule(seconds=15)
+def test_a_restart_forgets_no_damage_behind_records_that_can_be_read_again() -> None:
+    with last_copy_on_a_dead_node() as (cluster, _):
+        damaged = cluster.nodes[2]
+        rot(damaged, b"new-17")
+        eventually("it waits for both", lambda: damaged.log.count("cannot get missing records yet") >= 2, 30)
+        assert damaged.stop() == 0
+
+        for path in record_files(damaged):
+            path.write_bytes(path.read_bytes().replace(b"?ld-17", b"old-17"))
+        seen = len(damaged.log)
+        damaged.settings["ottla.disk.scrub.interval.ms"] = -1
+        cluster.restart(damaged)
+        eventually("it waits for node 3 again", lambda: "cannot get missing records yet" in damaged.log[seen:], 30)
 
 
 @Schedule(seconds=20)

@@ -681,6 +681,7 @@ impl<'a> Attempt<'a> {
             self.partition.ask_for_loss_mark(&*self.replicator.leaders, self.state.leader_epoch).await;
         }
         self.partition.note_checked(end_offset);
+        self.partition.store_awaited().await;
         // Other copies may go from now on. Nobody waits for it here, because the disk may be full.
         drop(place.store.sync_replacements());
         Ok(())

@@ -32,7 +32,7 @@ pub const GIVEN_UP: &[u8] = b"given-up";
 /// Holes that came from the leader, until they are part of [`GIVEN_UP`]. Their description follows in the key, so that
 /// the fetcher and the mender never overwrite each other's rows.
 pub const COPIED_HOLES: &[u8] = b"copied-holes";
-/// The first offset that the mender awaits from another replica. The next start looks whether it is still damaged.
+/// The first damaged offset, until the log is mended. The next start searches the log from there.
 pub const AWAITED_FROM: &[u8] = b"awaited-from";
 /// Set if the log may have been longer before the repair.
 pub const LOST_END: &[u8] = crate::store::check::LOST_END;

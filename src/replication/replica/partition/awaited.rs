@@ -5,6 +5,7 @@ use tracing::debug;
 
 use super::{Partition, rows};
 use crate::log::LogError;
+use crate::log::patch::PATCH_RUNS;
 use crate::store::Replacement;
 
 impl Partition {
@@ -13,32 +14,42 @@ impl Partition {
         self.gap().is_some() || self.look_at_damage(|damage| damage.has_unchecked_note)
     }
 
-    /// Call it when the awaited records may have changed.
-    pub(in crate::replica) async fn store_awaited(&self) {
-        let (first, stored) = self.look_at_damage(|damage| {
-            (damage.awaited.iter().map(|offsets| offsets.start).min(), damage.stored_awaited_from)
-        });
-        if first == stored {
+    /// Call it when damage is found. Waits for no disk.
+    pub(super) fn store_new_damage(&self, offset: i64) {
+        if self.look_at_damage(|damage| damage.stored_awaited_from.is_some_and(|stored| stored <= offset)) {
             return;
         }
 
-        let is_new_damage = first.unwrap_or(i64::MAX) < stored.unwrap_or(i64::MAX);
-        match self.write_awaited(first, is_new_damage).await {
-            Ok(()) => self.change_damage(|damage| damage.stored_awaited_from = first),
+        match self.log.store_rows(vec![rows::row(rows::AWAITED_FROM, Some(offset))]) {
+            Ok(()) => self.change_damage(|damage| damage.stored_awaited_from = Some(offset)),
             // The search goes on in a read-only store, which reports its state itself.
             Err(error) => debug!(partition = %self.id(), %error, "cannot note damaged records for the next start"),
         }
     }
 
-    async fn write_awaited(&self, offset: Option<i64>, is_new_damage: bool) -> Result<(), LogError> {
-        let state = vec![rows::row(rows::AWAITED_FROM, offset)];
-        if is_new_damage {
-            return Ok(self.log.store_rows(state)?);
-        }
+    /// Call it when the mender has made progress. The note stays until the whole log is searched and mended.
+    pub(in crate::replica) async fn store_awaited(&self) {
+        let (first, is_over) = self.look_at_damage(|damage| {
+            let is_mended = damage.gap_in_records().is_none() && !damage.has_unchecked_note;
+            let first = damage.awaited.iter().map(|offsets| offsets.start).min();
+            (first, is_mended && damage.stored_awaited_from.is_some())
+        });
 
-        // Not as a write: a crash that takes the patch back must take this back too.
+        if let Some(offset) = first {
+            self.store_new_damage(offset);
+        } else if is_over {
+            match self.remove_awaited().await {
+                Ok(()) => self.change_damage(|damage| damage.stored_awaited_from = None),
+                Err(error) => debug!(partition = %self.id(), %error, "the next start searches the mended log again"),
+            }
+        }
+    }
+
+    /// Not as a write: a crash that takes the patch back must take this back too.
+    async fn remove_awaited(&self) -> Result<(), LogError> {
         self.log.flush().await?;
         let place = self.log.place();
+        let state = vec![rows::row(rows::AWAITED_FROM, None)];
         let change = Replacement { local_id: place.local_id, replaced: Vec::new(), runs: Vec::new(), state };
         place.store.replace(change).await?;
         Ok(())
@@ -56,21 +67,24 @@ impl Partition {
         }
     }
 
-    /// Reads the records that an earlier process has awaited. Damage in them counts as if a reader had found it.
+    /// Searches the log from the first record that an earlier process has awaited. That one may be readable again, and
+    /// a later one not. Damage counts as if a reader had found it.
     pub(in crate::replica) async fn check_awaited(&self) -> Result<(), LogError> {
         let noted = self.look_at_damage(|damage| damage.stored_awaited_from.filter(|_| damage.has_unchecked_note));
         let Some(offset) = noted else { return Ok(()) };
 
-        let offsets = offset.max(self.log.start_offset())..self.log.end_offset();
-        if !offsets.is_empty()
-            && let Some(error) = self.log.begin_patch(offsets, 1).await?.damage
-        {
-            self.read_failed(&error);
+        let mut offsets = offset.max(self.log.start_offset())..self.log.end_offset();
+        while !offsets.is_empty() {
+            let patch = self.log.begin_patch(offsets.clone(), PATCH_RUNS).await?;
+            if let Some(error) = &patch.damage {
+                self.read_failed(error);
+                break;
+            }
+            offsets.start = patch.offsets.end.max(self.log.start_offset());
         }
+
         self.change_damage(|damage| damage.has_unchecked_note = false);
-        if self.gap().is_none() {
-            self.store_awaited().await;
-        }
+        self.store_awaited().await;
         Ok(())
     }
 }

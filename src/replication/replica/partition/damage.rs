@@ -317,6 +317,7 @@ impl Partition {
                 Some(end_offset) => damage.scrubbed = Some(offset..end_offset),
                 None => damage.check_from(offset),
             });
+            self.store_new_damage(offset);
             error!(topic = %self.topic, partition = self.id().partition, offset, %error, "records are damaged; this broker copies them from another replica or the bucket");
             leaves_isr.add(self.id());
             self.pending_changes.mend.add(self.id());
