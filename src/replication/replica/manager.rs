@@ -510,14 +510,11 @@ impl ReplicaManager {
             }
         }
         // A repair may have cut records out while the replica was set aside or offline. Then no start has seen that.
-        if (wanted.state.replicas.len() > 1 || partition.has_other_copy(0)) && row.log_end_offset > 0 {
-            partition.find_gap();
-        }
+        let has_other_copy = wanted.state.replicas.len() > 1 || partition.has_other_copy(0);
         let config = partition.config();
-        if (config.cleanup_compact || config.was_compacted || partition.stays_whole() || wanted.rewound_in.is_some())
-            && row.log_end_offset > 0
-        {
-            partition.resume_following_or_mend();
+        let is_compacted = config.cleanup_compact || config.was_compacted || partition.stays_whole();
+        if (has_other_copy || is_compacted || wanted.rewound_in.is_some()) && row.log_end_offset > 0 {
+            partition.resume_or_mend(has_other_copy);
         }
         wanted.apply_state(&partition);
         self.partitions.write().insert(row.id, Arc::clone(&partition));

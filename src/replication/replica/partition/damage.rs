@@ -250,6 +250,24 @@ impl Partition {
         self.pending_changes.mend.add(self.id());
     }
 
+    /// For a replica that begins to be served: [`Self::resume_following`], and [`Self::find_gap`] if another copy could
+    /// fill a gap. After an error, the mender tries again. Blocks.
+    pub(in crate::replica) fn resume_or_mend(&self, has_other_copy: bool) {
+        if let Err(error) = self.resume_mending(has_other_copy) {
+            self.note_unread_rows(&error);
+        }
+    }
+
+    fn resume_mending(&self, has_other_copy: bool) -> Result<(), StoreError> {
+        let place = self.log.place();
+        let rows = rows::read(&*place.store, place.local_id)?;
+        if has_other_copy {
+            self.take_gap_from(&rows);
+        }
+        self.take_following_from(&rows);
+        Ok(())
+    }
+
     /// As [`Self::resume_following`]. After an error, the replica counts as incomplete, and the mender tries again.
     pub(in crate::replica) fn resume_following_or_mend(&self) {
         if let Err(error) = self.resume_following() {
@@ -260,7 +278,7 @@ impl Partition {
     /// Blocks.
     pub(in crate::replica) fn retry_unread_rows(&self) -> Result<(), StoreError> {
         if self.look_at_damage(|damage| damage.has_unread_rows) {
-            self.resume_following()?;
+            self.resume_mending(self.has_other_copy(0))?;
             self.change_damage(|damage| damage.has_unread_rows = false);
         }
         Ok(())
@@ -464,8 +482,10 @@ impl Partition {
 
     /// Goes on with all these after a restart. Blocks.
     pub(in crate::replica) fn resume_following(&self) -> Result<(), StoreError> {
-        let place = self.log.place();
-        let rows = rows::read(&*place.store, place.local_id)?;
+        self.resume_mending(false)
+    }
+
+    fn take_following_from(&self, rows: &rows::Rows) {
         if let Some(offset) = rows.number(rows::FOLLOWS_ARCHIVE) {
             self.follow_archive_from(offset);
         }
@@ -486,7 +506,6 @@ impl Partition {
         if self.gap().is_some() {
             self.pending_changes.mend.add(self.id());
         }
-        Ok(())
     }
 
     /// Has the mender make one more attempt, even without a gap.
