@@ -340,7 +340,9 @@ impl Partition {
             leaves_isr.add(self.id());
             self.pending_changes.mend.add(self.id());
         }
-        if offset >= self.high_watermark() && !self.gap.stops_followers.swap(true, Ordering::AcqRel) {
+        // A run can reach beyond the high watermark, and no follower gets a part of it.
+        let last_offset = error.failed_run().map_or(offset, |run| run.last_offset);
+        if last_offset >= self.high_watermark() && !self.gap.stops_followers.swap(true, Ordering::AcqRel) {
             self.pending_changes.lost.add(self.id());
         }
         !is_awaited
