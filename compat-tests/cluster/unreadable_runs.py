@@ -262,7 +262,7 @@ def test_a_leader_replaces_no_forbidden_file_with_a_fork() -> None:
         cluster.restart(new_leader)
         tool("leader-election", "--election-type", "unclean", "--topic", "records", "--partition", 0, node=quorum)
         cluster.restart(former_leader)
-        eventually("the mender has begun", lambda: "cannot get missing records yet" in new_leader.log, 30)
+        eventually("the mender has begun", lambda: "records that may be intact" in new_leader.log, 30)
         # It tries each second, and nothing shows that it leaves the records alone.
         time.sleep(2)
 
@@ -280,7 +280,7 @@ def test_the_mender_hides_no_fork_in_a_file_with_a_wrong_permission() -> None:
         file = forbid_file(cluster, follower, "lost")
         cluster.restart(follower)
         eventually("it waits", lambda: re.search("until it can compare.*Permission denied", follower.log), 30)
-        eventually("the mender leaves the records alone", lambda: "cannot get missing records yet" in follower.log, 30)
+        eventually("the mender leaves the records alone", lambda: "records that may be intact" in follower.log, 30)
 
         file.chmod(0o644)
         check_follows_and_has_saved(cluster)

@@ -357,6 +357,9 @@ impl<'a> Attempt<'a> {
                 (Outcome::Hole, _) => {
                     warn!(%topic, partition = index, from, to, replicas = ?self.others, "records are missing, and a replica or the bucket that may have them does not answer; consumers wait there. Bring it back, or run `ottla cluster unregister --force` for a broker that is gone for good");
                 }
+                (Outcome::Awaited, Some(error)) if !error.is_damage() => {
+                    warn!(%topic, partition = index, from, to, %error, "this broker cannot read records that may be intact, and no replica in the ISR has delivered them. Make the file readable for it");
+                }
                 (Outcome::Awaited, _) => {
                     warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer, and the bucket if there is one. If all replicas log this for the same offsets, stop one broker and run `ottla store repair`");
                 }
