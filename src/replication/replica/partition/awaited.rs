@@ -39,7 +39,14 @@ impl Partition {
             self.store_new_damage(offset);
         } else if is_over {
             match self.remove_awaited().await {
-                Ok(()) => self.change_damage(|damage| damage.stored_awaited_from = None),
+                Ok(()) => {
+                    // A reader that has found damage meanwhile has relied on the old note.
+                    let found = self.change_damage(|damage| {
+                        damage.stored_awaited_from = None;
+                        damage.gap_in_records()
+                    });
+                    found.into_iter().for_each(|offset| self.store_new_damage(offset));
+                }
                 Err(error) => debug!(partition = %self.id(), %error, "the next start searches the mended log again"),
             }
         }
@@ -73,7 +80,9 @@ impl Partition {
         let noted = self.look_at_damage(|damage| damage.stored_awaited_from.filter(|_| damage.has_unchecked_note));
         let Some(offset) = noted else { return Ok(()) };
 
-        let mut offsets = offset.max(self.log.start_offset())..self.log.end_offset();
+        // From there on, the mender searches anyway.
+        let unchecked_from = self.look_at_damage(|damage| damage.unchecked_from).unwrap_or(i64::MAX);
+        let mut offsets = offset.max(self.log.start_offset())..self.log.end_offset().min(unchecked_from);
         while !offsets.is_empty() {
             let patch = self.log.begin_patch(offsets.clone(), PATCH_RUNS).await?;
             if let Some(error) = &patch.damage {
