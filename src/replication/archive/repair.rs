@@ -17,6 +17,9 @@ use crate::log::epochs::Epochs;
 use crate::replica::Partition;
 use crate::types::LeaderEpoch;
 
+/// Each report is a request to each replica, and a single suspect stops its evictions in an outage.
+const MOST_REPORTED_HOLES: usize = 8;
+
 pub(super) fn is_due(partition: &Partition) -> bool {
     let leads = partition.check_leader(-1).is_ok();
     let has_unreachable_records = !partition.unarchived_gap().is_empty() || lacks_tiered_chain(partition);
@@ -132,18 +135,23 @@ pub(super) async fn audit(
             clear_found(archiver, partition, &mut suspects, &holes);
             suspects.extend(suspect_last_copies(partition, &holes));
         }
-        check_may_upload(archiver, first, is_whole)?;
-        holes = if is_whole {
-            upload_anew(archiver, partition, leader_epoch, archive).await?;
-            Vec::new()
-        } else {
+        let upload = async {
+            check_may_upload(archiver, first, is_whole)?;
+            if is_whole {
+                return upload_anew(archiver, partition, leader_epoch, archive).await.map(|()| Vec::new());
+            }
             let copies = Copies::new(archiver, partition, epochs);
             let archive = archive.clone();
             let replaces_chain = is_outdated || archive.chain.is_some_and(|chain| chain.whole.is_some());
             let rebuild =
                 Rebuild { archiver, bucket, partition, leader_epoch, archive, replaces_chain, offsets, copies };
-            rebuild.run(&inventory).await?
+            rebuild.run(&inventory).await
         };
+        let left = upload.await;
+        if !needs_new_chain {
+            report_holes(archiver, partition, left.as_ref().unwrap_or(&holes)).await;
+        }
+        holes = left?;
     }
 
     clear_found(archiver, partition, &mut suspects, &holes);
@@ -151,6 +159,15 @@ pub(super) async fn audit(
         archiver.replicas.archiving().bucket()?.forget_lost(partition.id());
     }
     Ok(holes)
+}
+
+/// Another replica may have records that this one has evicted. It keeps a suspect only if its own disk has that offset,
+/// so this names the newest ones.
+async fn report_holes(archiver: &Archiver, partition: &Partition, holes: &[Range<i64>]) {
+    let mut peers = Peers::new(archiver, partition.id());
+    for hole in holes.iter().rev().take(MOST_REPORTED_HOLES) {
+        peers.report_lost(hole.end - 1).await;
+    }
 }
 
 /// Clears those of the suspects that are in no hole.
