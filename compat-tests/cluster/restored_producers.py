@@ -181,11 +181,19 @@ def test_a_single_node_fences_producers_if_its_controller_is_apart() -> None:
 
 
 def test_a_single_node_fences_producers_if_only_its_controller_notices_the_snapshot() -> None:
+    check_witnessed_snapshot(keeps_times=False)
+
+
+def test_a_single_node_fences_producers_if_rsync_puts_a_snapshot_back() -> None:
+    check_witnessed_snapshot(keeps_times=True)
+
+
+def check_witnessed_snapshot(keeps_times: bool) -> None:
     with with_controller_apart(SETTINGS | {"broker.heartbeat.interval.ms": 100}, brokers=1) as cluster:
         node = cluster.nodes[2]
         create(node, "records", "2")
         producer = begin(node, "grows", "a part")
-        with rolled_back(node):
+        with rolled_back(node, keeps_times):
             write(producer, "lost")
             # The broker tells of one generation before it writes the next, and needs the controller to learn of a topic.
             for number in range(3):

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import pathlib
 import socket
 import struct
@@ -50,8 +51,11 @@ def block_device() -> Iterator[tuple[pathlib.Path, pathlib.Path]]:
 
 
 @contextlib.contextmanager
-def rolled_back(node: Node) -> Iterator[None]:
-    """Takes a snapshot of a running node. At the end, kills it and rolls back. Only files that have changed are touched, so the node cannot notice it."""
+def rolled_back(node: Node, keeps_times: bool = False) -> Iterator[None]:
+    """Takes a snapshot of a running node. At the end, kills it and rolls back. Only files that have changed are touched, so the node cannot notice it.
+
+    With `keeps_times`, they get their old times, as from `rsync -a`.
+    """
     (folder,) = log_dirs(node)
 
     def files() -> list[pathlib.Path]:
@@ -59,6 +63,7 @@ def rolled_back(node: Node) -> Iterator[None]:
 
     freeze(node)
     saved = {path: path.read_bytes() for path in files()}
+    times = {path: path.stat().st_mtime_ns for path in saved}
     resume(node)
 
     yield
@@ -69,6 +74,8 @@ def rolled_back(node: Node) -> Iterator[None]:
     for path, content in saved.items():
         if not path.exists() or path.read_bytes() != content:
             path.write_bytes(content)
+            if keeps_times:
+                os.utime(path, ns=(times[path], times[path]))
 
 
 def generation(node: Node) -> bytes:

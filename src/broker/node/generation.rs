@@ -16,6 +16,7 @@ use crate::api::Broker;
 use crate::cluster::{Cluster, MetadataImage};
 use crate::config::directory_history;
 use crate::config::directory_notes::DirectoryNotes;
+use crate::config::meta_properties::LOST_END;
 use crate::store::Health;
 use crate::types::BrokerId;
 
@@ -59,9 +60,22 @@ pub(super) fn at_start(log_dirs: &[&DirectoryNotes]) -> Option<u64> {
     log_dirs.iter().filter(|notes| last_run::was_killed(notes)).map(|notes| Note::read(notes.path()).generation).min()
 }
 
-/// Whether a voter has seen a later generation than the one [`at_start`]. A file that cannot be read proves nothing.
-pub(super) fn went_back(at_start: Option<u64>, cluster: &Cluster) -> bool {
-    at_start.is_some_and(|generation| (1..cluster.highest_generation()).contains(&generation))
+/// Whether a voter has seen a later generation than a killed broker's directory has. A file that cannot be read proves
+/// nothing, and neither does one that a power failure may have set back.
+pub(super) fn went_back(log_dirs: &[&DirectoryNotes], cluster: &Cluster) -> bool {
+    let may_have_lost_power = |notes: &DirectoryNotes| notes.has(LOST_END) && !was_put_back(notes.path());
+    let mut killed = log_dirs.iter().filter(|notes| last_run::was_killed(notes) && !may_have_lost_power(notes));
+    killed.any(|notes| (1..cluster.highest_generation()).contains(&Note::read(notes.path()).generation))
+}
+
+/// For a directory that takes no part in this run. Its generation stays behind, although it loses nothing.
+pub(super) fn forget(directory: &Path) {
+    let note = Note::read(directory);
+    if note.generation > 0
+        && let Err(error) = (Note { generation: 0, ..note }).write(directory)
+    {
+        tracing::debug!(path = %directory.display(), %error, "the next start may take this directory for a restored one");
+    }
 }
 
 /// Whether a tool has restored the file with its old mtime. `rsync -a` does so, and skips the files of

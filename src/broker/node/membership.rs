@@ -416,8 +416,8 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
 
     broker.replicas.partitions().iter().for_each(|partition| partition.doubt_log_end());
     let (of_log_dirs, configured_count) = (last_run::of_log_dirs(&config, &notes), config.log_dirs().len());
-    let generation = generation::at_start(&of_log_dirs);
-    broker.cluster.set_generation(generation);
+    broker.cluster.set_generation(generation::at_start(&of_log_dirs));
+    let is_witnessed = generation::went_back(&of_log_dirs, &broker.cluster);
     let needs_proof = broker.cluster.image().elects_only_with_proof();
     // Fencing stops transactional producers and some consumers, so a mere kill must not cause it.
     let certain_rewind = rewinds::find(&of_log_dirs, configured_count, false);
@@ -430,7 +430,6 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     notes.retain(|one| !offline.iter().any(|path| path == one.path()) || stays(one));
     let directories: Vec<PathBuf> = notes.iter().map(|one| one.path().to_owned()).collect();
     let found = last_run::begin_all(&config.log_dirs(), &notes, broker.cluster.incarnation_id(), needs_proof)?;
-    let is_witnessed = generation::went_back(generation, &broker.cluster);
     let fences_after =
         if is_alone { rewinds::begin_fences(broker, certain_rewind.max(unfenced), is_witnessed, &found) } else { None };
     let mut features = features::supported();
@@ -480,6 +479,7 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     // The groups in a directory that did not open are not fenced yet.
     let online = backups::online_directories(&config, broker.replicas.stores());
     rewinds::forget(directories.iter().filter(|directory| online.contains(directory)));
+    directories.iter().filter(|one| offline.contains(one)).for_each(|one| generation::forget(one));
     broker.replicas.create_missing(broker.cluster.image().offset());
     // The start need not wait for the disk.
     let has_gaps = broker.replicas.partitions().iter().any(|partition| partition.was_repaired());
