@@ -543,7 +543,9 @@ impl GroupCoordinator {
             match self.read(partition, move |shard| shard.list(&states, &kinds)).await {
                 Ok(groups) => listed.extend(groups),
                 // Another broker has become the leader meanwhile.
-                Err(ResponseError::NotCoordinator) => {}
+                Err(ResponseError::NotCoordinator) if !self.runtime.partitions().contains(&partition) => {}
+                // Nobody else may list these groups. Clients try again after this error.
+                Err(ResponseError::NotCoordinator) => return Err(ResponseError::CoordinatorLoadInProgress),
                 Err(error) => return Err(error),
             }
         }

@@ -3,7 +3,8 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{ListGroupsRequest, OffsetFetchRequest};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::{debug, warn};
@@ -47,9 +48,12 @@ impl Reads {
         self.0.entry((Arc::clone(topic), partition)).or_default().push(read);
     }
 
-    fn add_all(&mut self, others: &Self) {
-        for (partition, reads) in &others.0 {
-            self.0.entry(partition.clone()).or_default().extend_from_slice(reads);
+    /// Takes the offsets that only the other answer has.
+    fn add_missing(&mut self, other: &Self) {
+        for (partition, reads) in &other.0 {
+            let known = self.0.entry(partition.clone()).or_default();
+            let groups: HashSet<Arc<str>> = known.iter().map(|read| Arc::clone(&read.group)).collect();
+            known.extend(reads.iter().filter(|read| !groups.contains(&read.group)).cloned());
         }
     }
 
@@ -66,9 +70,11 @@ impl Reads {
 /// For each partition of `__consumer_offsets`. `None` if it is offline.
 type GroupLeaders = Vec<Option<(BrokerId, LeaderEpoch)>>;
 
-/// The last complete answer of another broker.
+/// The last answer of another broker.
 struct Answer {
     at: Instant,
+    /// If not, earlier answers stand in for the offsets that it lacks.
+    is_complete: bool,
     leaders: GroupLeaders,
     reads: Reads,
 }
@@ -135,7 +141,10 @@ impl Survey {
             self.complete_at = Instant::now();
         }
         self.reads = own;
-        self.others.values().for_each(|answer| self.reads.add_all(&answer.reads));
+        // A group that has moved can be in two answers. A complete one of its present coordinator counts.
+        let mut answers: Vec<&Answer> = self.others.values().collect();
+        answers.sort_by_key(|answer| Reverse((answer.leaders == leaders && answer.is_complete, answer.at)));
+        answers.into_iter().for_each(|answer| self.reads.add_missing(&answer.reads));
         self.asked_at = Some(Instant::now());
         true
     }
@@ -194,25 +203,28 @@ impl Survey {
             self.others.retain(|id, _| others.contains(id));
         }
 
-        let mut is_complete = true;
+        let mut have_all_answered = true;
         for other in others {
             let last = self.others.get(&other);
-            if last.is_some_and(|last| last.leaders == *leaders && last.at.elapsed() < OTHERS_COUNT_FOR) {
+            let is_fresh = |last: &Answer| last.leaders == *leaders && last.at.elapsed() < OTHERS_COUNT_FOR;
+            if last.is_some_and(|last| last.is_complete && is_fresh(last)) {
                 continue;
             }
 
             let mut reads = Reads::default();
-            match Self::ask_other(brokers, other, &mut reads).await {
-                Ok(true) => {
-                    drop(self.others.insert(other, Answer { at: Instant::now(), leaders: leaders.clone(), reads }))
+            let answered = Self::ask_other(brokers, other, &mut reads).await;
+            let is_complete = matches!(answered, Ok(true));
+            if !is_complete {
+                debug!(broker = other, ?answered, "a broker has not told of all its consumer groups");
+                have_all_answered = false;
+                if reads.0.is_empty() {
+                    continue;
                 }
-                answered => {
-                    debug!(broker = other, ?answered, "a broker has not told of all its consumer groups");
-                    is_complete = false;
-                }
+                last.into_iter().for_each(|last| reads.add_missing(&last.reads));
             }
+            self.others.insert(other, Answer { at: Instant::now(), is_complete, leaders: leaders.clone(), reads });
         }
-        is_complete
+        have_all_answered
     }
 
     /// Returns false while the broker still loads groups.
@@ -273,4 +285,24 @@ fn is_answer(error_code: i16) -> bool {
         ResponseError::try_from_code(error_code),
         None | Some(GroupIdNotFound | UnknownTopicId | UnknownTopicOrPartition)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_answer_stands_in_only_for_missing_groups() {
+        let topic = Arc::from("topic");
+        let answer = |offsets: &[(&str, i64)]| {
+            let mut reads = Reads::default();
+            offsets.iter().for_each(|(group, offset)| reads.add(&Arc::from(*group), &topic, 0, *offset));
+            reads
+        };
+
+        let mut reads = answer(&[("moved", 9)]);
+        reads.add_missing(&answer(&[("moved", 1), ("offline", 2)]));
+        let offsets: Vec<_> = reads.0[&(topic, 0)].iter().map(|read| (&*read.group, read.offset)).collect();
+        assert_eq!(offsets, [("moved", 9), ("offline", 2)]);
+    }
 }
