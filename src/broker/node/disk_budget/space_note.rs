@@ -1,6 +1,6 @@
 //! Files that tell the next start a number of bytes. Without them, it would delete records that this process has spared.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -36,7 +36,11 @@ pub fn read(log_dir: &Path, file: &str) -> Option<u64> {
 /// `None` removes the file. Blocks.
 fn write(log_dir: &Path, file: &str, bytes: Option<u64>) -> io::Result<()> {
     let path = log_dir.join(file);
-    let put = |bytes: u64| fs::write(&path, bytes.to_string());
+    let put = |bytes: u64| {
+        fs::write(&path, bytes.to_string())?;
+        // The records that it spares outlast a power failure too.
+        [&*path, log_dir].into_iter().try_for_each(|changed| File::open(changed)?.sync_all())
+    };
     let changed = match bytes {
         Some(bytes) => put(bytes).or_else(|_| spare::lend(log_dir, ROOM_BYTES, || put(bytes))),
         None => fs::remove_file(&path),
