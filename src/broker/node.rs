@@ -67,7 +67,7 @@ use crate::cluster::quorum::storage::QuorumStoreError;
 use crate::cluster::{Cluster, ClusterError, ClusterMetrics};
 use crate::config::listener::{Listener, Listeners};
 use crate::config::meta_properties::{self, MetaError};
-use crate::config::{BrokerConfig, ConfigError};
+use crate::config::{BrokerConfig, ConfigError, DeclaredTopic};
 use crate::coordinator::replica_log::ReplicaLog;
 use crate::metrics::Registry;
 use crate::net::listener::{NetError, RunningServer, Server};
@@ -260,7 +260,7 @@ pub struct Node {
 struct Beginning {
     config: Arc<BrokerConfig>,
     loggers: Arc<dyn Loggers>,
-    declared: bootstrap::Declared,
+    declared: Vec<DeclaredTopic>,
     identity: Identity,
     presence: Option<Arc<Presence>>,
     unusable: Unusable,
@@ -278,7 +278,7 @@ impl Node {
     /// As [`Self::start`], in a program whose log levels clients may change.
     async fn start_logging(met: Met, loggers: Arc<dyn Loggers>) -> Result<Self, NodeError> {
         let Met { config, presence } = met;
-        let declared = bootstrap::Declared::read(&config)?;
+        let declared = bootstrap::declared(&config)?;
         let adopted = adoption::prepare(&config).await?;
         let config = adopted.with_kafkas_defaults(config)?;
         let (directories, unusable) = log_dirs::find(&config)?;
@@ -413,7 +413,7 @@ impl Node {
         channels: &Arc<ChannelSecurity>,
         server: Server,
         status: Arc<Status>,
-        declared: &bootstrap::Declared,
+        declared: &[DeclaredTopic],
         adopted: Arc<Adopted>,
         presence: Option<Arc<Presence>>,
     ) -> Result<Self, NodeError> {
@@ -530,7 +530,7 @@ impl Node {
                 tasks.spawn(adoption::follow_meeting(presence, Arc::clone(&broker), Arc::clone(&status)));
             }
             if expects_others {
-                bootstrap::wait_for_brokers(&broker, &declared.topics).await;
+                bootstrap::wait_for_brokers(&broker, declared).await;
             }
             bootstrap::apply(&broker, declared).await?;
         }

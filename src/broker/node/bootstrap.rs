@@ -3,7 +3,7 @@
 //!
 //! A declaration can be used again at each start. It never deletes anything: existing topics keep their records, their
 //! additional partitions, and all configuration that the declaration does not name. A value that makes a topic keep
-//! fewer records is set only when somebody has just written it into the file.
+//! fewer records or copies is set only when somebody has just written it into the file.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::{info, warn};
 
+use super::follow;
 use super::metadata_notes::{path_in, read_file};
 use super::retention_note::policy::Policy;
 use crate::api::Broker;
@@ -26,11 +27,9 @@ use crate::cluster::decide::configs::{self, ConfigChange, ConfigChanges, ConfigO
 use crate::cluster::decide::{SystemRandomness, no_quota, partitions};
 use crate::cluster::declared_configs::{self, DeclaredConfig};
 use crate::cluster::{ClusterError, ConfigResource, MetadataImage, Topic};
-use crate::config::meta_properties::LAST_RUN;
 use crate::config::{BrokerConfig, ConfigError, DeclaredTopic, TopicConfig, bootstrap, directory_history};
 use crate::peers::leader::Caller;
 use crate::types::blocking::may_block;
-use crate::types::path_ext::PathExt;
 
 /// Has the [`Declarations`] of this node's last start.
 const NOTE: &str = "declared-topics.json";
@@ -67,19 +66,6 @@ pub(super) fn declared(config: &BrokerConfig) -> Result<Vec<DeclaredTopic>, Conf
     Ok(declared)
 }
 
-pub(super) struct Declared {
-    pub topics: Vec<DeclaredTopic>,
-    is_new_node: bool,
-}
-
-impl Declared {
-    /// Call it before this start writes to the log directories.
-    pub fn read(config: &BrokerConfig) -> Result<Self, ConfigError> {
-        let is_new_node = !config.log_dirs().iter().any(|directory| directory.join(LAST_RUN).is_there());
-        Ok(Self { topics: declared(config)?, is_new_node })
-    }
-}
-
 /// The brokers of a new cluster register one by one. The first gives the others time, so that new topics get all replicas.
 pub(super) async fn wait_for_brokers(broker: &Broker, declared: &[DeclaredTopic]) {
     const LIMIT: Duration = Duration::from_secs(10);
@@ -97,40 +83,36 @@ pub(super) async fn wait_for_brokers(broker: &Broker, declared: &[DeclaredTopic]
 }
 
 /// Creates or changes the declared topics. Returns when their partitions have leaders.
-pub(super) async fn apply(broker: &Arc<Broker>, declared: &Declared) -> Result<(), DeclarationError> {
-    let Declared { topics: declared, is_new_node } = declared;
-    if declared.is_empty() {
-        return Ok(());
-    }
-
+pub(super) async fn apply(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Result<(), DeclarationError> {
     let config = broker.config();
     let directory = &config.metadata_log_dir();
     let now: Declarations = declared.iter().map(|topic| (topic.name.clone(), topic.configs.clone())).collect();
     let noted: io::Result<Option<Declarations>> = may_block(|| read_file(&path_in(directory, NOTE)));
-    let is_finalised = declared_configs::can_be_noted(&broker.cluster.image());
-    let earlier = match &noted {
-        Ok(Some(earlier)) => earlier,
-        // Its last start declared nothing. Before, that start may have been of 0.2.0, which leaves no note.
-        Ok(None) if is_finalised && !is_new_node => &Declarations::new(),
-        // Nothing shows that the file was edited.
-        _ => &now,
-    };
+    let earlier = noted.as_ref().ok().and_then(Option::as_ref);
+    // A forgotten variable must not make the next start take the whole file for new. Before an upgrade is finalised,
+    // the last start may have been of 0.2.0, which leaves no note.
+    let has_never_declared = matches!(noted, Ok(None)) && declared_configs::can_be_noted(&broker.cluster.image());
+    if declared.is_empty() && !has_never_declared {
+        return Ok(());
+    }
 
+    // Without a note, nothing shows that the file was edited.
+    let before = earlier.unwrap_or(&now);
     for wanted in declared {
         let image = broker.cluster.image();
         match image.topic(&wanted.name) {
             None => create(broker, wanted).await?,
             Some(there) => {
                 extend(broker, wanted, there).await?;
-                configure(broker, wanted, earlier).await?;
+                configure(broker, wanted, before).await?;
+                // The start may fail at a later topic, and this edit must not count again.
+                tell_others(broker, std::slice::from_ref(wanted), before).await?;
             }
         }
     }
+    tell_others(broker, declared, before).await?;
 
-    if is_finalised {
-        broker.cluster.note_declared_configs(&news(&broker.cluster.image(), declared, earlier)).await?;
-    }
-    if !noted.is_ok_and(|noted| noted.as_ref() == Some(&now))
+    if earlier != Some(&now)
         && let Err(error) = may_block(|| directory_history::write(directory, NOTE, &now))
     {
         warn!(%error, "cannot note the declared topics for the next start");
@@ -149,17 +131,22 @@ fn is_edited(image: &MetadataImage, earlier: &Declarations, topic: &str, pair: &
     is_new_here && is_new_for_all
 }
 
-/// What the other nodes must know of this node's declarations.
-fn news(image: &MetadataImage, declared: &[DeclaredTopic], earlier: &Declarations) -> Vec<DeclaredConfig> {
+/// Notes in the metadata what the other nodes must know of this node's declarations.
+async fn tell_others(broker: &Broker, declared: &[DeclaredTopic], earlier: &Declarations) -> Result<(), ClusterError> {
+    let image = broker.cluster.image();
+    if !declared_configs::can_be_noted(&image) {
+        return Ok(());
+    }
+
     let mut news = Vec::new();
     for DeclaredTopic { name, configs, .. } in declared {
         for pair @ (key, value) in configs {
-            if declared_configs::noted(image, name, key).is_none() || is_edited(image, earlier, name, pair) {
+            if declared_configs::noted(&image, name, key).is_none() || is_edited(&image, earlier, name, pair) {
                 news.push(DeclaredConfig { topic: name.clone(), key: key.clone(), value: value.clone() });
             }
         }
     }
-    news
+    broker.cluster.note_declared_configs(&news).await
 }
 
 fn refused(wanted: &DeclaredTopic, reason: impl Into<String>) -> DeclarationError {
@@ -270,64 +257,69 @@ fn keeps_current_value(config: &BrokerConfig, wanted: &DeclaredTopic, key: &str)
     is_from_variable && (key == "cleanup.policy" || key.contains("retention.") || key.contains("compaction.lag."))
 }
 
-/// Whether the topic would keep fewer records with this value.
-fn keeps_less(broker: &Broker, topic: &str, (key, value): &(String, String)) -> bool {
-    let (image, config) = (broker.cluster.image(), broker.config());
-    let current = image.configs(&ConfigResource::topic(topic));
-    let mut overrides: BTreeMap<&str, &str> =
-        current.iter().flat_map(|configs| configs.iter()).map(|(key, value)| (&**key, &**value)).collect();
-    let policy = |overrides: &BTreeMap<&str, &str>| {
-        TopicConfig::resolve(&config, overrides).ok().map(|topic| Policy::of(&topic, &config, &image))
-    };
-
-    let before = policy(&overrides);
-    overrides.insert(key, value);
-    policy(&overrides).zip(before).is_some_and(|(after, before)| after.keeps_less_than(before))
+/// Whether a topic keeps fewer records, or fewer copies of them, with the configuration `after`.
+fn keeps_less(config: &BrokerConfig, image: &MetadataImage, after: &TopicConfig, before: &TopicConfig) -> bool {
+    Policy::of(after, config, image).keeps_less_than(Policy::of(before, config, image))
+        || after.min_insync_replicas < before.min_insync_replicas
+        || (after.unclean_leader_election_enable && !before.unclean_leader_election_enable)
 }
 
-/// Sets the declared configurations that differ. `earlier` has those of the last start.
+/// The declared configurations that this start sets. `earlier` has those of the last start.
+fn values_to_set<'a>(broker: &Broker, wanted: &'a DeclaredTopic, earlier: &Declarations) -> Vec<&'a (String, String)> {
+    let (image, config, topic) = (broker.cluster.image(), broker.config(), &wanted.name);
+    let current = follow::overrides(&image, &ConfigResource::topic(topic.as_str()));
+    let resolve = |pairs: &[&(String, String)]| {
+        let mut overrides = current.clone();
+        overrides.extend(pairs.iter().copied().cloned());
+        TopicConfig::resolve(&config, &overrides).ok()
+    };
+    let warn_of = |(key, declared): &(String, String), what: &str| {
+        let have = current.get(key).map_or("the broker's default", String::as_str);
+        warn!(topic, key, have, declared, "{what}");
+    };
+
+    let (mut edited, mut unedited) = (Vec::new(), Vec::new());
+    for pair in wanted.configs.iter().filter(|(key, value)| current.get(key) != Some(value)) {
+        if keeps_current_value(&config, wanted, &pair.0) {
+            warn_of(pair, "KAFKA_CREATE_TOPICS does not change what a topic deletes; use `ottla configs` for that");
+        } else if is_edited(&image, earlier, topic, pair) {
+            edited.push(pair);
+        } else {
+            unedited.push(pair);
+        }
+    }
+
+    // Two values can delete records together although neither does alone, as `cleanup.policy` and `retention.ms`.
+    let least = resolve(&edited).or_else(|| resolve(&[]));
+    let mut chosen = edited;
+    for pair in unedited {
+        chosen.push(pair);
+        if let (Some(after), Some(least)) = (resolve(&chosen), &least)
+            && keeps_less(&config, &image, &after, least)
+        {
+            chosen.pop();
+            warn_of(
+                pair,
+                "a topic keeps more records or copies than its declaration says, and stays so. To change that, use `ottla configs`",
+            );
+        }
+    }
+
+    // With a minimum that stays, a lower maximum would be invalid, and no node could start.
+    if resolve(&chosen).is_none_or(|after| after.max_compaction_lag_ms < after.min_compaction_lag_ms) {
+        chosen.retain(|pair| pair.0 != "max.compaction.lag.ms" || is_edited(&image, earlier, topic, pair));
+    }
+    chosen
+}
+
 async fn configure(
     broker: &Arc<Broker>,
     wanted: &DeclaredTopic,
     earlier: &Declarations,
 ) -> Result<(), DeclarationError> {
     let resource = ConfigResource::topic(wanted.name.as_str());
-    let image = broker.cluster.image();
-    let current = image.configs(&resource);
-    let differs = |pair: &&(String, String)| {
-        let (key, value) = pair;
-        let have = current.and_then(|configs| configs.get(key.as_str())).map(|have| &**have);
-        if have == Some(value.as_str()) {
-            return false;
-        }
-
-        let have = have.unwrap_or("the broker's default");
-        if keeps_current_value(&broker.config(), wanted, key) {
-            warn!(
-                topic = wanted.name,
-                key,
-                have,
-                declared = value,
-                "KAFKA_CREATE_TOPICS does not change what a topic deletes; use `ottla configs` for that"
-            );
-            return false;
-        }
-        if !is_edited(&image, earlier, &wanted.name, pair) && keeps_less(broker, &wanted.name, pair) {
-            warn!(
-                topic = wanted.name,
-                key,
-                have,
-                declared = value,
-                "a topic keeps more records than its declaration says, and stays so. To change that, use `ottla configs`"
-            );
-            return false;
-        }
-        true
-    };
-    let changes: ConfigChanges = wanted
-        .configs
-        .iter()
-        .filter(differs)
+    let changes: ConfigChanges = values_to_set(broker, wanted, earlier)
+        .into_iter()
         .map(|(key, value)| {
             let change = ConfigChange { op: ConfigOp::Set, value: Some(Arc::from(value.as_str())) };
             (Arc::from(key.as_str()), change)
@@ -401,6 +393,15 @@ pub mod tests {
         Node::start(Arc::new(BrokerConfig::new(settings).unwrap())).await
     }
 
+    /// Changes the topic `a`, as an operator does.
+    async fn set(node: &Node, values: &[(&str, &str)]) {
+        use crate::cluster::decide::configs::{ConfigChange, ConfigOp};
+
+        let change = |value: &str| ConfigChange { op: ConfigOp::Set, value: Some(value.into()) };
+        let changes = values.iter().map(|(key, value)| ((*key).into(), change(value))).collect();
+        super::set_configs(&node.broker, crate::cluster::ConfigResource::topic("a"), changes).await.unwrap().unwrap();
+    }
+
     /// The number of partitions of a topic, and its own configuration.
     fn topic(node: &Node, name: &str) -> Option<(i32, Vec<String>)> {
         let image = node.broker.cluster.image();
@@ -443,20 +444,53 @@ pub mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn only_an_edited_declaration_shortens_a_retention() {
-        use crate::cluster::decide::configs::{ConfigChange, ConfigOp};
-
         let folder = tempfile::tempdir().unwrap();
         // The declared value, the value after the start, and what an operator sets then.
-        for (declared, expected, set) in [("5", "5", "9"), ("5", "9", "1"), ("5", "5", "9"), ("6", "6", "6")] {
+        for (declared, expected, later) in [("5", "5", "9"), ("5", "9", "1"), ("5", "5", "9"), ("6", "6", "6")] {
             let declaration = format!("topics: [{{name: a, configs: {{retention.ms: {declared}}}}}]");
             let node = start(folder.path(), &declaration).await.unwrap();
             assert_eq!(topic(&node, "a"), Some((2, vec![format!("retention.ms={expected}")])));
 
-            let changes = [("retention.ms".into(), ConfigChange { op: ConfigOp::Set, value: Some(set.into()) })];
-            let resource = crate::cluster::ConfigResource::topic("a");
-            super::set_configs(&node.broker, resource, changes.into()).await.unwrap().unwrap();
+            set(&node, &[("retention.ms", later)]).await;
             node.stop().await;
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_unedited_declaration_takes_no_safeguard_back() {
+        let folder = tempfile::tempdir().unwrap();
+        let declaration = "topics: [{name: a, configs: {cleanup.policy: delete, retention.ms: 5, \
+                           min.insync.replicas: 1, unclean.leader.election.enable: true}}]";
+        let node = start(folder.path(), declaration).await.unwrap();
+        let safer = [
+            ("cleanup.policy", "compact"),
+            ("min.insync.replicas", "2"),
+            ("retention.ms", "-1"),
+            ("unclean.leader.election.enable", "false"),
+        ];
+        set(&node, &safer).await;
+        node.stop().await;
+
+        let node = start(folder.path(), declaration).await.unwrap();
+        let (_, configs) = topic(&node, "a").unwrap();
+        assert_eq!(configs[0], "cleanup.policy=delete", "alone, it deletes nothing");
+        assert_eq!(configs[1..], safer.map(|(key, value)| format!("{key}={value}"))[1..]);
+        node.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_longer_compaction_lag_than_declared_stops_no_start() {
+        let folder = tempfile::tempdir().unwrap();
+        let declaration = "topics: [{name: a, configs: \
+                           {cleanup.policy: compact, min.compaction.lag.ms: 10, max.compaction.lag.ms: 20}}]";
+        let node = start(folder.path(), declaration).await.unwrap();
+        set(&node, &[("min.compaction.lag.ms", "100"), ("max.compaction.lag.ms", "200")]).await;
+        let before = topic(&node, "a");
+        node.stop().await;
+
+        let node = start(folder.path(), declaration).await.unwrap();
+        assert_eq!(topic(&node, "a"), before);
+        node.stop().await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
