@@ -86,6 +86,10 @@ pub fn admit(image: &MetadataImage, broker: &BrokerState, newcomer: Newcomer) ->
     let registered = BrokerState { epoch, fenced: true, in_controlled_shutdown: false, ..broker.clone() };
     records.push(Record::BrokerRegistered(registered));
     records.extend(adopted_brokers::end_wait(image, id));
+    if before.is_some_and(|before| !before.log_dirs.iter().any(|directory| broker.log_dirs.contains(directory))) {
+        // A new machine has taken this id, and people may have forgotten the retention in its properties.
+        records.extend(crate::cluster::static_retention::unregister(image, id));
+    }
     if is_forgotten && newcomer.may_lack_records {
         // It was unregistered or is just adopted, and partitions may name it.
         records.extend(note_as_last_leader(image, id));
