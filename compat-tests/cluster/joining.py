@@ -171,6 +171,26 @@ def test_a_closed_cluster_replaces_its_first_machine() -> None:
 
 
 @Schedule(seconds=15)
+def test_a_rotation_of_the_passwords_refuses_the_old_token() -> None:
+    with machines(2, "SASL_SSL") as (first, second):
+        token = str(common_token(first, second))
+        ready(first.start("--cluster", "--token", token), second.start("--join", first.bootstrap, "--token", token))
+        first.tool("topics", "--create", "--topic", "letters", "--replication-factor", 2)
+        first.tool("console-producer", "--topic", "letters", given="Dearest\n")
+        old_login = shutil.copy(first.login[1], first.folder / "old.properties")
+
+        for machine in (second, first):
+            assert machine.stop() == 0
+            (machine.folder / "data" / "secure" / "token").unlink()
+            assert "the given token has the old ones" in machine.start().refusal()
+
+        common_token(first, second)
+        ready(first.start(), second.start())
+        assert second.first_letter() == "Dearest"
+        assert "letters" not in tool("topics", "--list", "--command-config", old_login, node=first, check=False)
+
+
+@Schedule(seconds=15)
 def test_a_closed_cluster_has_nodes_with_one_role() -> None:
     with machines(4, "SASL_SSL") as all_four:
         controller, by_file, by_address, later_controller = all_four

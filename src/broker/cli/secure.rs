@@ -47,6 +47,9 @@ const NODE: &str = "node";
 pub const SECURE_VARIABLE: &str = "OTTLA_SECURE";
 pub const JOIN_VARIABLE: &str = "OTTLA_JOIN";
 
+/// What tools need to log in as [`ADMIN`].
+const CLIENT_FILE: &str = "client.properties";
+
 /// What certificates are valid for. Nodes make a new one at each start.
 const FIRST_YEAR: i32 = 2025;
 const LAST_YEAR: i32 = 2125;
@@ -71,6 +74,10 @@ pub enum SecureError {
         "a node with process.roles=broker cannot begin a cluster. Start it with --join and a copy of a controller's secure/token"
     )]
     OnlyBroker,
+    #[error(
+        "secure/token is gone, as when people rotate the passwords, but the given token has the old ones. Give this node the new token; `ottla token` makes one. To keep the old passwords, delete {0} too"
+    )]
+    OldToken(PathBuf),
     #[error("{0} is set, but --secure chooses it: remove one of them")]
     Chosen(&'static str),
     #[error("{0}")]
@@ -225,7 +232,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>, is_clu
     let for_controllers = address(CONTROLLERS.0, &host);
     // A broker with records keeps its cluster and its id. If the file cannot be read, the start says so.
     let existing = meta_properties::read(folder).ok().flatten().or_else(|| identity_of_kafka(folder));
-    let is_unused = existing.is_none() && !folder.join(meta_properties::OWN).is_there();
+    let is_unused = existing.is_none() && !folder.join(meta_properties::OWN).may_be_there();
     let last_run = fs::read_to_string(folder.join(meta_properties::LAST_RUN)).unwrap_or_default();
     let folder = folder.join("secure");
     let wrong = |path: &Path| {
@@ -250,7 +257,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>, is_clu
             known
         }
         (Some(known), _) => known,
-        (None, Some(offered)) => offered.map_err(SecureError::Token)?,
+        (None, Some(offered)) => check_rotated(&folder, offered.map_err(SecureError::Token)?)?,
         (None, None) => {
             let own = for_controllers.as_ref().ok_or(SecureError::OnlyBroker)?;
             if last_run.trim() == meta_properties::OLDER_BACKUP {
@@ -296,7 +303,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>, is_clu
     let token_file = file("token", &encode(&secrets)?)?;
     let key_store = file("node.pem", &certificate)?;
     let trust_store = file("authority.pem", &secrets.authority_certificate)?;
-    let client = file("client.properties", &client_properties(&secrets))?;
+    let client = file(CLIENT_FILE, &client_properties(&secrets))?;
     file("librdkafka.properties", &librdkafka_properties(&secrets, &trust_store))?;
     let (admin_password, node_password) = (&secrets.admin_password, &secrets.node_password);
     let jaas = format!(
@@ -440,6 +447,16 @@ fn known(folder: &Path) -> Result<Option<Secrets>, SecureError> {
         Ok(text) => decode(&text).map(Some).map_err(|what| SecureError::Damaged { path, what }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(SecureError::Folder { path, source }),
+    }
+}
+
+/// For a folder whose token was deleted. A token in a script or a variable must not bring the old passwords back.
+fn check_rotated(folder: &Path, offered: Secrets) -> Result<Secrets, SecureError> {
+    let path = folder.join(CLIENT_FILE);
+    match fs::read(&path) {
+        Ok(old) if String::from_utf8_lossy(&old).contains(&offered.admin_password) => Err(SecureError::OldToken(path)),
+        Err(source) if source.kind() != io::ErrorKind::NotFound => Err(SecureError::Folder { path, source }),
+        _ => Ok(offered),
     }
 }
 
