@@ -4,6 +4,7 @@ import time
 
 import disk_policy
 import releases
+from clock_jumps import fake_clock
 from confluent_kafka import Producer
 from load import flush
 from losses import create
@@ -79,6 +80,46 @@ def test_the_retention_of_an_unregistered_broker_is_still_inherited() -> None:
             else:
                 tool("configs", "--alter", "--broker-defaults", "--add-config", "log.retention.ms=1000", node=added)
             until_deleted(added, "history", 1)
+
+
+def test_a_new_machine_with_an_old_id_inherits_the_retention_of_that_id() -> None:
+    cluster = Cluster(voters=1, outside=1, settings=QUICK)
+    first, replaced = cluster.nodes.values()
+    replaced.settings["log.retention.hours"] = -1
+    with cluster:
+        eventually("it inherits", lambda: "Give all brokers the same retention" in first.log)
+        assert replaced.stop() == 0
+        replaced.empty()
+        del replaced.settings["log.retention.hours"]
+        cluster.restart(replaced)
+        check_old_record_stays(replaced)
+
+
+def test_a_coordinator_inherits_a_longer_retention_of_offsets() -> None:
+    settings = {"offsets.retention.check.interval.ms": 100, "offsets.topic.num.partitions": 2, "ottla.retention.trust.clock": "true"}
+    cluster = Cluster(voters=1, outside=1, settings=QUICK | settings)
+    first, added = cluster.nodes.values()
+    first.settings["offsets.retention.minutes"] = 365 * 24 * 60
+    clock = fake_clock(cluster)
+    with cluster:
+        eventually("it inherits", lambda: "offsets_retention_minutes=525600" in added.log)
+        create(first, "history", "1", "--config", "retention.ms=-1")
+        # Each broker coordinates one of them.
+        for group in ("a", "b"):
+            tool("consumer-groups", "--reset-offsets", "--group", group, "--topic", "history", "--to-earliest", "--execute", node=first)
+
+        create(added, "short", "2")
+        write_old_record(added, "short")
+        until_deleted(added, "short", 1)
+        tool("console-producer", "--topic", "short", given="new\n", node=added)
+        clock.write_text("+30d")
+        until_deleted(added, "short", 2)
+        # Nothing shows a check that lets no offset expire.
+        time.sleep(2)
+        assert sorted(tool("consumer-groups", "--list", node=first).split()) == ["a", "b"]
+
+        clock.write_text("+400d")
+        eventually("the offsets expire", lambda: not tool("consumer-groups", "--list", node=first).split())
 
 
 def shorten_same_retention(cluster: Cluster, node: Node) -> None:

@@ -19,7 +19,10 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 pub use ancestry::Ancestry;
-pub use retention::{dynamic_retention, is_retention_key, retention_text};
+pub use retention::{
+    DEFAULT_OFFSETS_RETENTION_MINUTES, FLUSH_MESSAGES, OFFSETS_RETENTION, dynamic_retention, is_retention_key,
+    retention_text,
+};
 pub use truncation::HAS_KAFKAS_FILES;
 pub use view::Witness;
 pub(crate) use view::has_read_only_store;

@@ -20,6 +20,12 @@ const POLICY: &str = "cleanup.policy";
 /// The keys of a topic that say which records it keeps.
 const KEYS: [&str; 5] = [POLICY, "retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"];
 
+/// A broker's note has this key if its properties have it.
+pub const FLUSH_MESSAGES: &str = "log.flush.interval.messages";
+/// A broker's note has this key only if it is above the default.
+pub const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
+pub const DEFAULT_OFFSETS_RETENTION_MINUTES: i32 = 7 * 24 * 60;
+
 /// Kafka's defaults that give way to another broker's longer time (`node/inherited_retention.rs`).
 const YIELDING_DEFAULTS: [(&str, &str); 3] =
     [("retention.ms", "604800000"), ("delete.retention.ms", "86400000"), ("min.compaction.lag.ms", "0")];
@@ -77,6 +83,12 @@ pub fn retention_text(config: &BrokerConfig) -> Option<String> {
     let is_chosen = settings.origin(disk_full::POLICY) != Some(Origin::Ottla);
     if let Some(policy) = settings.get(disk_full::POLICY).filter(|_| is_chosen) {
         values.insert(disk_full::POLICY.to_owned(), policy.trim().to_owned());
+    }
+    if let Some(count) = settings.get(FLUSH_MESSAGES) {
+        values.insert(FLUSH_MESSAGES.to_owned(), count.trim().to_owned());
+    }
+    if config.offsets_retention_minutes > DEFAULT_OFFSETS_RETENTION_MINUTES {
+        values.insert(OFFSETS_RETENTION.to_owned(), config.offsets_retention_minutes.to_string());
     }
     serde_json::to_string(&values).ok().filter(|_| config.is_broker())
 }

@@ -13,7 +13,8 @@ use tracing::{error, warn};
 use uuid::Uuid;
 
 use super::channel_security::{self, ChannelSecurity};
-use super::{coordinators, inherited_retention, leftover_retention, started};
+use super::inherited_retention::Inherited;
+use super::{coordinators, leftover_retention, started};
 use crate::api::Broker;
 use crate::cluster::metadata::quota::{QuotaEntity, QuotaKey};
 use crate::cluster::metadata::record::ResourceKind;
@@ -42,7 +43,7 @@ pub(super) struct Follower {
     unfinished: VecDeque<Unfinished>,
     limits: [Arc<ConnectionLimits>; 2],
     unclean_elections: Counter,
-    inherited: inherited_retention::Settings,
+    inherited: Inherited,
 }
 
 /// An image that is not acknowledged yet.
@@ -65,7 +66,7 @@ impl Follower {
         let nothing = Arc::new(MetadataImage::default());
         let delta = Arc::new(Delta::between(&nothing, &image));
         let unfinished = VecDeque::new();
-        let inherited = inherited_retention::Settings::new();
+        let inherited = Inherited::default();
         let mut follower =
             Self { broker, channels, subscription, image: nothing, unfinished, limits, unclean_elections, inherited };
         follower.follow(Publication { image, delta });
@@ -96,20 +97,21 @@ impl Follower {
 
     /// Returns whether the inherited settings have changed.
     fn inherit_retention(&mut self, image: &MetadataImage) -> bool {
-        let settings = inherited_retention::settings(&self.broker.config(), image);
-        if settings == self.inherited {
+        let inherited = Inherited::of(&self.broker.config(), image);
+        if inherited == self.inherited {
             return false;
         }
 
-        if settings.is_empty() {
+        if inherited == Inherited::default() {
             warn!("no other broker's settings keep records longer any more, so this broker's own retention applies");
         } else {
             warn!(
-                ?settings,
-                "other brokers' settings keep records longer than this broker's defaults. It uses these settings, also after those brokers have left, unless you set others with `ottla configs`. Give all brokers the same retention"
+                settings = ?inherited.settings,
+                offsets_retention_minutes = inherited.offsets_retention_minutes,
+                "other brokers' settings keep records longer or more safely than this broker's defaults. It uses these settings, also after those brokers have left, unless you set others with `ottla configs`, or another offsets.retention.minutes in its properties. Give all brokers the same retention"
             );
         }
-        self.inherited = settings;
+        self.inherited = inherited;
         true
     }
 
@@ -208,8 +210,8 @@ fn changes_brokers(delta: &Delta) -> bool {
     delta.configs.iter().any(|resource| resource.kind == ResourceKind::Broker)
 }
 
-fn follow_configuration(broker: &Broker, image: &MetadataImage, inherited: &inherited_retention::Settings) {
-    let mut all = inherited.clone();
+fn follow_configuration(broker: &Broker, image: &MetadataImage, inherited: &Inherited) {
+    let mut all = inherited.settings.clone();
     all.extend(overrides(image, &ConfigResource::all_brokers()));
     let mut own = overrides(image, &ConfigResource::broker(broker.id));
     leftover_retention::make_harmless(&broker.config(), image, &all, &mut own);
@@ -219,7 +221,11 @@ fn follow_configuration(broker: &Broker, image: &MetadataImage, inherited: &inhe
             for (key, error) in left_out {
                 error!(key, %error, "a dynamic setting does not fit this node's configuration, and has no effect here. Change or delete it with `ottla configs`");
             }
-            broker.groups.environment().set_config(GroupConfig::from(&config));
+            let mut groups = GroupConfig::from(&config);
+            if let Some(minutes) = inherited.offsets_retention_minutes {
+                groups.offsets_retention_ms = i64::from(minutes) * 60_000;
+            }
+            broker.groups.environment().set_config(groups);
             broker.set_config(Arc::new(config));
         }
         Err(error) => error!(%error, "the new dynamic configuration is invalid; keeping the old one"),

@@ -1,14 +1,17 @@
 //! A broker with Kafka's default retention takes a longer one from the properties or the dynamic settings of the other
-//! brokers. One without `ottla.disk.full.policy` takes their `refuse`.
+//! brokers. One without `ottla.disk.full.policy` takes their `refuse`, and one without
+//! `log.flush.interval.messages` their lowest value.
 //!
 //! People forget such a setting when they add a broker. It would then delete old records of each partition that it gets,
-//! and the other replicas would follow its log start.
+//! and the other replicas would follow its log start. As a coordinator, it would let the offsets of idle groups expire.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::adopt::back::{dynamic_retention, retention_text};
+use crate::adopt::back::{
+    DEFAULT_OFFSETS_RETENTION_MINUTES, FLUSH_MESSAGES, OFFSETS_RETENTION, dynamic_retention, retention_text,
+};
 use crate::api::Broker;
 use crate::cluster::{MetadataImage, static_retention};
 use crate::config::{BrokerConfig, disk_full};
@@ -33,6 +36,10 @@ struct Defaults {
     compaction_ms: BTreeMap<&'static str, i64>,
     /// `ottla.disk.full.policy`, if a person has set it.
     when_full: Option<String>,
+    /// If it is above Kafka's default.
+    offsets_retention_minutes: Option<i32>,
+    /// If a person has set it.
+    flush_messages: Option<i64>,
 }
 
 impl Defaults {
@@ -49,13 +56,23 @@ impl Defaults {
         };
         let compaction_ms = COMPACTION_TIMES.into_iter().filter_map(changed).collect();
         let policy = values.remove("cleanup.policy").unwrap_or_else(|| "delete".to_owned());
-        Self { retention_ms, policy, compaction_ms, when_full: values.remove(disk_full::POLICY) }
+        let offsets_retention_minutes = values.get(OFFSETS_RETENTION).and_then(|minutes| minutes.parse().ok());
+        let when_full = values.remove(disk_full::POLICY);
+        let flush_messages = values.get(FLUSH_MESSAGES).and_then(|count| count.parse().ok());
+        Self { retention_ms, policy, compaction_ms, when_full, offsets_retention_minutes, flush_messages }
     }
 
     fn keeps_more_than_kafkas(&self) -> bool {
         let compacts_later =
             COMPACTION_TIMES.iter().any(|(_, key, default_ms)| self.compaction_ms.get(key) > Some(default_ms));
-        self.retention_ms > DEFAULT_RETENTION_MS || !self.deletes() || compacts_later || self.refuses_when_full()
+        let expires_later = self.retention_ms > DEFAULT_RETENTION_MS || self.offsets_retention_minutes.is_some();
+        let syncs = self.synced_after().is_some();
+        expires_later || !self.deletes() || compacts_later || self.refuses_when_full() || syncs
+    }
+
+    /// Kafka's default means "never".
+    fn synced_after(&self) -> Option<i64> {
+        self.flush_messages.filter(|count| *count < i64::MAX)
     }
 
     fn refuses_when_full(&self) -> bool {
@@ -89,12 +106,29 @@ impl Defaults {
         if self.when_full.is_none() && others.iter().any(Self::refuses_when_full) {
             settings.insert(disk_full::POLICY.into(), "refuse".into());
         }
+
+        if let (None, Some(count)) = (self.flush_messages, others.iter().filter_map(Self::synced_after).min()) {
+            settings.insert(FLUSH_MESSAGES.into(), count.to_string());
+        }
         settings
     }
 }
 
+/// What a broker takes from the others.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Inherited {
+    pub settings: Settings,
+    pub offsets_retention_minutes: Option<i32>,
+}
+
+impl Inherited {
+    pub fn of(config: &BrokerConfig, image: &MetadataImage) -> Self {
+        Self { settings: settings(config, image), offsets_retention_minutes: offsets_retention_minutes(config, image) }
+    }
+}
+
 /// They count more than this broker's properties, and less than each dynamic setting.
-pub(super) fn settings(config: &BrokerConfig, image: &MetadataImage) -> Settings {
+fn settings(config: &BrokerConfig, image: &MetadataImage) -> Settings {
     let of_properties = static_retention::of_others(image, config.node_id).filter_map(Defaults::parse);
     let dynamic = dynamic_retention(image).filter(|(id, _)| *id != config.node_id);
     let others: Vec<_> = of_properties.chain(dynamic.map(|(_, values)| Defaults::new(values))).collect();
@@ -104,6 +138,13 @@ pub(super) fn settings(config: &BrokerConfig, image: &MetadataImage) -> Settings
 
     let own = retention_text(config).and_then(|text| Defaults::parse(&text));
     own.map(|own| own.inherit(&others)).unwrap_or_default()
+}
+
+/// The inherited `offsets.retention.minutes`. That key is not dynamic, so it cannot be among the [`settings`].
+fn offsets_retention_minutes(config: &BrokerConfig, image: &MetadataImage) -> Option<i32> {
+    let others = static_retention::of_others(image, config.node_id).filter_map(Defaults::parse);
+    let longest = others.filter_map(|other| other.offsets_retention_minutes).max();
+    longest.filter(|_| config.is_broker() && config.offsets_retention_minutes == DEFAULT_OFFSETS_RETENTION_MINUTES)
 }
 
 /// As [`publish`], if other brokers can inherit something, or have done so until now. Also if they must know that
@@ -157,6 +198,9 @@ mod tests {
             (&[], "ottla.disk.full.policy=refuse", "ottla.disk.full.policy=refuse"),
             (&["ottla.disk.full.policy=delete"], "ottla.disk.full.policy=refuse", ""),
             (&[], "ottla.disk.full.policy=delete", ""),
+            (&[], "log.flush.interval.messages=1", "log.flush.interval.messages=1"),
+            (&["log.flush.interval.messages=500"], "log.flush.interval.messages=1", ""),
+            (&[], "log.flush.interval.messages=9223372036854775807", ""),
         ] {
             let inherited = defaults(own).inherit(&[defaults(&[]), defaults(&[other])]);
             let inherited: Vec<_> = inherited.iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -185,6 +229,23 @@ mod tests {
 
             let expected = Settings::from_iter(expected.map(|value| (key.to_owned(), value.to_owned())));
             assert_eq!(settings(&config, &image), expected, "{key}={value} of broker {id}");
+        }
+    }
+
+    #[test]
+    fn only_the_default_retention_of_offsets_gives_way() {
+        let config = |minutes: i32| {
+            let mut all = crate::config::Settings::default();
+            all.apply_override(&format!("{OFFSETS_RETENTION}={minutes}")).unwrap();
+            BrokerConfig::new(all).unwrap()
+        };
+
+        for (own, other, expected) in [(10_080, 20_000, Some(20_000)), (10_080, 5, None), (5, 20_000, None)] {
+            let (resource, text) = (ConfigResource::topic("static retention"), retention_text(&config(other)).unwrap());
+            let record = Record::ConfigChanged { resource, key: "77".into(), value: Some(text.into()) };
+            let mut image = MetadataImage::default();
+            apply(&mut image, &[record], &mut Delta::default()).unwrap();
+            assert_eq!(offsets_retention_minutes(&config(own), &image), expected, "{own} beside {other}");
         }
     }
 
