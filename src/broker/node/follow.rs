@@ -26,7 +26,7 @@ use crate::metrics::table;
 use crate::net::limits::ConnectionLimits;
 use crate::net::settings::{AddressRates, ConnectionQuotas};
 use crate::replica::manager::ResolveConfig;
-use crate::types::topic_name::SCHEMAS_TOPIC;
+use crate::types::topic_name::{SCHEMAS_TOPIC, SHARE_GROUP_STATE_TOPIC};
 use crate::types::vital::vital;
 
 /// The longest time that an image waits for a log directory. Creating a partition takes milliseconds.
@@ -192,6 +192,10 @@ pub(super) fn resolver(config: Arc<ArcSwap<BrokerConfig>>) -> ResolveConfig {
             resolved.retention_ms = -1;
             resolved.retention_bytes = -1;
         }
+        // Its coordinator deletes what is outdated. A size limit for all topics would delete the state of quiet groups.
+        if topic == SHARE_GROUP_STATE_TOPIC && !overrides.contains_key("retention.bytes") {
+            Arc::make_mut(&mut resolved).retention_bytes = -1;
+        }
         if image.topic_id(topic).is_some_and(|id| once_compacted::contains(image, id)) {
             Arc::make_mut(&mut resolved).was_compacted = true;
         }
@@ -284,5 +288,20 @@ fn forget_offsets(broker: &Broker, delta: &Delta) {
             share_groups.groups.topics_deleted(deleted).await;
             share_groups.states.coordinator.topics_deleted(ids).await;
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_limit_for_all_topics_spares_the_state_of_share_groups() {
+        let mut settings = crate::config::Settings::default();
+        settings.apply_override("log.retention.bytes=1000").unwrap();
+        let resolve = resolver(Arc::new(ArcSwap::from_pointee(BrokerConfig::new(settings).unwrap())));
+
+        let limit = |topic| resolve(&MetadataImage::default(), topic).retention_bytes;
+        assert_eq!((limit("letters"), limit(SHARE_GROUP_STATE_TOPIC)), (1000, -1));
     }
 }

@@ -457,6 +457,8 @@ impl From<&BrokerConfig> for StreamsConfig {
 impl From<&BrokerConfig> for ShareConfig {
     fn from(broker: &BrokerConfig) -> Self {
         let bounds = |least: i32, most: i32| i64::from(least)..=i64::from(most);
+        // The controller has checked a group's own value. A forgotten maximum here must not give its records up early.
+        let if_set = |key: &str, most: i32| if broker.origin(key).is_some() { most } else { i32::MAX };
         Self {
             members: MemberConfig {
                 settings: MemberSettings {
@@ -487,11 +489,11 @@ impl From<&BrokerConfig> for ShareConfig {
             ),
             deliveries_bounds: bounds(
                 broker.group_share_min_delivery_count_limit,
-                broker.group_share_max_delivery_count_limit,
+                if_set("group.share.max.delivery.count.limit", broker.group_share_max_delivery_count_limit),
             ),
             lock_bounds_ms: bounds(
                 broker.group_share_min_record_lock_duration_ms,
-                broker.group_share_max_record_lock_duration_ms,
+                if_set("group.share.max.record.lock.duration.ms", broker.group_share_max_record_lock_duration_ms),
             ),
         }
     }
@@ -504,3 +506,22 @@ pub const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60_000;
 /// Maximum number of unused member ids per group (KIP-394). Kafka has no limit. Above it, the oldest id is removed, and
 /// its client must start again.
 pub const MAX_PENDING_MEMBERS: usize = 5_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_maximum_that_is_set_limits_how_long_a_share_group_tries() {
+        let own = [("share.delivery.count.limit", "25"), ("share.record.lock.duration.ms", "300000")];
+        let own = own.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
+        let maxima = ["group.share.max.delivery.count.limit=10", "group.share.max.record.lock.duration.ms=60000"];
+
+        for (given, expected) in [(&[][..], (25, 300_000)), (&maxima, (10, 60_000))] {
+            let mut settings = crate::config::Settings::default();
+            given.iter().for_each(|setting| settings.apply_override(setting).unwrap());
+            let limits = ShareConfig::from(&BrokerConfig::new(settings).unwrap()).delivery_with(&own).limits;
+            assert_eq!((limits.deliveries, limits.lock_ms), expected);
+        }
+    }
+}
