@@ -16,6 +16,7 @@ from wire.codec import unsigned_varint
 DESCRIBE_CLUSTER = 60
 CONSOLE_CALL = 20_020
 FORBIDDEN = 403
+TOPIC_AUTHORIZATION_FAILED = 29
 
 
 def half_closed() -> Cluster:
@@ -72,6 +73,22 @@ def test_a_client_of_an_open_node_cannot_send_console_tasks_as_another_user() ->
 
         assert retention(opened, "orders") is None
         assert b"only nodes may send tasks" in response
+
+
+def test_a_controller_without_an_authorizer_opens_no_broker_that_has_one() -> None:
+    cluster = half_closed()
+    controller, broker = cluster.nodes.values()
+    broker.settings |= {key: controller.settings[key] for key in ("authorizer.class.name", "allow.everyone.if.no.acl.found")}
+    with cluster:
+        close_orders(broker)
+        assert controller.stop() == 0
+        del controller.settings["authorizer.class.name"]
+        cluster.restart(controller)
+
+        tool("topics", "--create", "--topic", "allowed", node=broker)
+        (deleted,) = ask(broker, "DeleteTopics", 5, {"TopicNames": ["orders"], "TimeoutMs": 30_000})["Responses"]
+        assert deleted["ErrorCode"] == TOPIC_AUTHORIZATION_FAILED
+        assert {"allowed", "orders"} <= set(tool("topics", "--list", node=controller).split())
 
 
 def test_the_closed_leader_of_the_registry_checks_the_changes_that_an_open_node_passes_on() -> None:

@@ -445,8 +445,10 @@ impl Node {
         quorum_note::write(&config, &broker.cluster.image())?;
         adoption::joined(&adopted, &broker).await?;
         backups::joined(&config, &broker.cluster.image());
-        if config.is_broker() && !config.has_authorizer() && !broker.cluster.image().acls().is_empty() {
-            warn!("the cluster has ACLs, but this broker ignores them, because authorizer.class.name is not set");
+        if !config.has_authorizer() && !broker.cluster.image().acls().is_empty() {
+            warn!(
+                "the cluster has ACLs, but this node's listeners ignore them, because authorizer.class.name is not set"
+            );
         }
         meta_properties::has_metadata_again(&config.metadata_log_dir());
         progress.takes(Step::FollowingMetadata);

@@ -1,5 +1,6 @@
 //! Decides by ACLs, as Kafka's `StandardAuthorizer` does.
 
+use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::fmt;
 use std::net::IpAddr;
@@ -98,8 +99,8 @@ impl Applied<'_> {
     }
 }
 
-/// The rules that the configuration sets.
-#[derive(Clone, Debug, Default)]
+/// The rules that the configuration sets. Nodes send them to each other, so the fields are a format.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Authorizer {
     /// `super.users`
     pub super_users: HashSet<Principal>,

@@ -19,6 +19,7 @@ use crate::cluster::Cluster;
 use crate::cluster::decide::no_quota;
 use crate::cluster::metadata::format::{FormatError, decode, decode_first, encode};
 use crate::config::BrokerConfig;
+use crate::security::authorizer::Authorizer;
 use crate::security::dial::Dialer;
 use crate::security::principal::Principal;
 use crate::types::BrokerId;
@@ -48,11 +49,23 @@ pub struct PassedOn {
     pub body: Vec<u8>,
 }
 
+/// What the leader needs to check the rights of a [`PassedOn`].
+#[derive(Debug)]
+pub struct Sender {
+    /// `None` for a node's own requests.
+    pub principal: Option<Principal>,
+    /// That of the node which has passed it on. It counts if the leader has none.
+    pub authorizer: Option<Authorizer>,
+}
+
 impl PassedOn {
-    /// The caller's principal follows the request, because older nodes do not know it.
-    fn encode(&self, principal: Option<&Principal>) -> Result<Vec<u8>, postcard::Error> {
+    /// The parts of [`Sender`] follow the request, because older nodes do not know them.
+    fn encode(&self, caller: Caller<'_>) -> Result<Vec<u8>, postcard::Error> {
         let mut message = encode(self)?;
-        message.extend(encode(&principal)?);
+        message.extend(encode(&caller.principal)?);
+        if let Some(authorizer) = caller.authorizer {
+            message.extend(encode(authorizer)?);
+        }
         Ok(message)
     }
 
@@ -60,12 +73,15 @@ impl PassedOn {
     ///
     /// # Errors
     /// [`FormatError`].
-    pub fn decode(message: &[u8]) -> Result<(Self, Option<Principal>), FormatError> {
+    pub fn decode(message: &[u8]) -> Result<(Self, Sender), FormatError> {
         let what = "a request that was passed on";
         let (passed, rest) = decode_first(what, message)?;
-        let principal =
-            if rest.is_empty() { Some(Principal::clone(&Principal::anonymous())) } else { decode(what, rest)? };
-        Ok((passed, principal))
+        let (principal, rest) = match rest.is_empty() {
+            true => (Some(Principal::clone(&Principal::anonymous())), rest),
+            false => decode_first(what, rest)?,
+        };
+        let authorizer = if rest.is_empty() { None } else { Some(decode(what, rest)?) };
+        Ok((passed, Sender { principal, authorizer }))
     }
 }
 
@@ -75,12 +91,14 @@ pub struct Caller<'a> {
     pub client: Option<SocketAddr>,
     pub client_id: &'a str,
     pub principal: Option<&'a Principal>,
+    /// This node's, if it leaves the check of the principal's rights to the leader.
+    pub authorizer: Option<&'a Authorizer>,
     /// Set when the client's connection has ended.
     pub is_gone: Option<&'a AtomicBool>,
 }
 
 impl Caller<'_> {
-    pub const NODE: Self = Self { client: None, client_id: "", principal: None, is_gone: None };
+    pub const NODE: Self = Self { client: None, client_id: "", principal: None, authorizer: None, is_gone: None };
 }
 
 /// The order of the variants is part of the format: add new ones at the end.
@@ -125,7 +143,7 @@ impl LeaderChannel {
             client_id: caller.client_id.into(),
             body: body.to_vec(),
         };
-        let message = passed.encode(caller.principal).ok()?;
+        let message = passed.encode(caller).ok()?;
         let answer = self.answer(&message, caller, Instant::now() + PATIENCE).await?;
         match R::Response::decode(&mut Bytes::from(answer), api_version) {
             Ok(response) => Some(response),

@@ -9,14 +9,13 @@ use super::Broker;
 use super::request::context::{Connection, FirstStage, Reply, RequestContext, Scope};
 use super::table;
 use crate::cluster::metadata::format::{FormatError, encode};
-use crate::peers::leader::{Decided, PassedOn};
+use crate::peers::leader::{Decided, PassedOn, Sender};
 use crate::protocol::header;
-use crate::security::principal::Principal;
 use crate::types::budget::Reservation;
 use crate::types::piece::Piece;
 
 /// A request that another node of the cluster has passed on, and who has sent it.
-pub struct Envelope(Result<(PassedOn, Option<Principal>), FormatError>);
+pub struct Envelope(Result<(PassedOn, Sender), FormatError>);
 
 impl Envelope {
     pub fn open(message: &[u8]) -> Self {
@@ -30,7 +29,7 @@ impl Envelope {
 
     pub async fn answer(self, broker: &Arc<Broker>, connection: &Connection, memory: Arc<Reservation>) -> Bytes {
         let decided = match self.0 {
-            Ok((passed, principal)) => decide(broker, connection, passed, principal, memory).await,
+            Ok((passed, sender)) => decide(broker, connection, passed, sender, memory).await,
             Err(error) => Decided::Failed(error.to_string()),
         };
         encode(&decided).map_or_else(
@@ -47,7 +46,7 @@ async fn decide(
     broker: &Arc<Broker>,
     connection: &Connection,
     passed: PassedOn,
-    principal: Option<Principal>,
+    Sender { principal, authorizer }: Sender,
     memory: Arc<Reservation>,
 ) -> Decided {
     let own = broker.cluster.image().cluster_id().clone();
@@ -55,7 +54,8 @@ async fn decide(
         return Decided::Failed(format!("it is of cluster {own}, not of {}", passed.cluster_id));
     }
     // A new leader must not refuse a client only because it does not know the newest ACLs yet.
-    if !broker.cluster.is_leader() || (broker.authorizer.is_some() && !broker.cluster.has_caught_up()) {
+    let needs_acls = broker.authorizer.is_some() || authorizer.is_some();
+    if !broker.cluster.is_leader() || (needs_acls && !broker.cluster.has_caught_up()) {
         return Decided::NotHere;
     }
     let (api_key, api_version) = (passed.api_key, passed.api_version);
@@ -67,7 +67,7 @@ async fn decide(
     let nobody = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0);
     let client = passed.client.unwrap_or(nobody);
     let context = RequestContext {
-        connection: Arc::new(connection.of_remote_client(client)),
+        connection: Arc::new(connection.of_remote_client(client, authorizer)),
         api_key,
         api_version,
         correlation_id: 0,

@@ -75,7 +75,7 @@ impl StreamsTopics {
                     client: Some(client),
                     client_id: &client_id,
                     principal: principal.as_deref(),
-                    is_gone: None,
+                    ..Caller::NODE
                 };
                 let created = ask(&broker, caller, wanted, quota).await;
                 broker.streams_topics.note(&names, created, memory);

@@ -128,7 +128,9 @@ struct Rules<'a> {
 
 impl<'a> Access<'a> {
     pub fn of(broker: &'a Broker, context: &'a RequestContext) -> Self {
-        let known = broker.authorizer.as_ref().zip(context.principal.as_deref());
+        // A controller whose file lacks the authorizer must not open the brokers that have one.
+        let authorizer = broker.authorizer.as_ref().or(context.connection.remote_authorizer.as_deref());
+        let known = authorizer.zip(context.principal.as_deref());
         let rules = known.map(|(authorizer, principal)| {
             // The listeners for clients open when the broker has caught up.
             let is_early = context.scope != Scope::Broker && !broker.cluster.has_caught_up();

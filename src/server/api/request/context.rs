@@ -22,6 +22,7 @@ use super::quotas::Work;
 use super::request_metrics::{CountedAs, ReplyClock};
 use crate::peers::leader::Caller;
 use crate::protocol::schema::ApiKey;
+use crate::security::authorizer::Authorizer;
 use crate::security::principal::Principal;
 use crate::types::budget::Reservation;
 use crate::types::log_limit::LogLimit;
@@ -59,6 +60,8 @@ pub struct Connection {
     has_ended: Arc<AtomicBool>,
     /// Whether it has no socket, as for the console.
     pub is_local: bool,
+    /// That of the node which has passed this client's request on.
+    pub remote_authorizer: Option<Box<Authorizer>>,
 }
 
 impl Connection {
@@ -79,13 +82,14 @@ impl Connection {
             mute_ms,
             has_ended,
             is_local: false,
+            remote_authorizer: None,
         }
     }
 
     /// The client of a request that another node has passed on over this connection. It ends with this one.
-    pub fn of_remote_client(&self, client_address: SocketAddr) -> Self {
+    pub fn of_remote_client(&self, client_address: SocketAddr, authorizer: Option<Authorizer>) -> Self {
         let connection = Self::new(self.id, Arc::clone(&self.listener), client_address, self.local_address);
-        Self { has_ended: Arc::clone(&self.has_ended), ..connection }
+        Self { has_ended: Arc::clone(&self.has_ended), remote_authorizer: authorizer.map(Box::new), ..connection }
     }
 
     /// Tells the requests that still run that nobody waits for them.
@@ -181,7 +185,13 @@ impl RequestContext {
     /// For a request that this one makes necessary.
     pub fn caller(&self) -> Caller<'_> {
         let (client, principal) = (Some(self.connection.client_address), self.principal.as_deref());
-        Caller { client, client_id: &self.client_id, principal, is_gone: Some(&self.connection.has_ended) }
+        Caller {
+            client,
+            client_id: &self.client_id,
+            principal,
+            authorizer: None,
+            is_gone: Some(&self.connection.has_ended),
+        }
     }
 
     /// For work with several steps. It stops when the client has left, because that may have gone on without it.

@@ -4,6 +4,7 @@ use kafka_protocol::protocol::Request;
 
 use super::context::{RequestContext, Scope};
 use crate::api::{Broker, table};
+use crate::peers::leader::Caller;
 use crate::protocol::codec;
 
 /// The leader's answer to a client's request; `None` when it is for this node to answer.
@@ -14,7 +15,8 @@ pub async fn by_leader<R: Request>(broker: &Broker, context: &RequestContext, re
 
     // Never a version that Kafka 4 has dropped: the leader may be a release that does not know it.
     let version = codec::nearest_version::<R>(context.api_version);
-    let answer = broker.quorum_leader.ask(request, version, context.caller());
+    let caller = Caller { authorizer: broker.authorizer.as_ref(), ..context.caller() };
+    let answer = broker.quorum_leader.ask(request, version, caller);
     if !table::needs_client_at_leader(R::KEY) {
         return answer.await;
     }
