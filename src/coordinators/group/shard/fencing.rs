@@ -2,8 +2,8 @@
 //!
 //! To a client this looks like a session timeout: it drops its positions, joins again and fetches the committed offsets.
 //!
-//! Groups that commit in transactions are left alone. Their client either checks leader epochs, or does not name the
-//! member in its commits. Such a commit would pass the fence, and the records would be processed twice.
+//! An offset that was committed in a transaction causes no fence. Its client either checks leader epochs, or does not
+//! name the member in its commits. Such a commit would pass the fence, and the records would be processed twice.
 
 use kafka_protocol::ResponseError;
 use std::sync::Arc;

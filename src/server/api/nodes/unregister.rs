@@ -47,7 +47,7 @@ fn decide(
     let for_mending = last_copies::needed_for_mending(image, usage, id).filter(|_| image.expects_broker(id));
     let advice = match (&in_replicas, &for_mending) {
         (Some(_), _) => " Move them with `ottla reassign-partitions` while it runs, or delete their topics.",
-        (None, Some(_)) => " Let it run until the others have copied these records.",
+        (None, Some(_)) => " Start the other brokers, and let it run until they have copied these records.",
         (None, None) => "",
     };
     // `--force` overrules all reasons, so people must see them all.

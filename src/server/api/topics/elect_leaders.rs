@@ -23,7 +23,8 @@ pub async fn handle(
 ) -> ElectLeadersResponse {
     // It may wait long for the replicas' reports, or for a drain.
     let elected = context.while_client_stays(elect(broker, context, request)).await;
-    elected.unwrap_or_else(|error| ElectLeadersResponse::default().with_error_code(error.code()))
+    // Nobody reads this answer, and version 0 could not encode an error.
+    elected.unwrap_or_default()
 }
 
 async fn elect(broker: &Broker, context: &RequestContext, request: ElectLeadersRequest) -> ElectLeadersResponse {
