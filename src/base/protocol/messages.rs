@@ -17,6 +17,10 @@ pub const KEEP_LAST_COPIES_TAG: i32 = 20_040;
 /// bytes of the topic's id: refuse if another topic has the name. Kafka and Ottla 0.2.0 ignore it.
 pub const TOPIC_ID_TAG: i32 = 20_041;
 
+/// An empty tagged field of ListGroups: list the groups that are available, and give an error if any others are not.
+/// Kafka and Ottla 0.2.0 ignore it.
+pub const AVAILABLE_GROUPS_TAG: i32 = 20_042;
+
 /// The tagged fields of a topic, with [`TOPIC_ID_TAG`] if its id is known.
 pub fn topic_id_fields(id: Option<Uuid>) -> BTreeMap<i32, Bytes> {
     id.map(|id| (TOPIC_ID_TAG, Bytes::copy_from_slice(id.as_bytes()))).into_iter().collect()

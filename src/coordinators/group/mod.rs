@@ -536,21 +536,30 @@ impl GroupCoordinator {
 
     /// ListGroups: this broker's groups in these states and of these types (if empty: any), sorted by id.
     pub async fn list(&self, states: Vec<String>, kinds: Vec<GroupKind>) -> Result<Vec<ListedGroup>, ResponseError> {
+        let (listed, errors) = self.list_available(states, kinds).await;
+        // As in Kafka, a shard whose write has failed is left out. On a read-only disk, it never loads again.
+        errors.into_iter().find(|error| *error != ResponseError::NotCoordinator).map_or(Ok(listed), Err)
+    }
+
+    /// As [`Self::list`], for the shards that answer. Also returns the error of each other shard.
+    pub async fn list_available(
+        &self,
+        states: Vec<String>,
+        kinds: Vec<GroupKind>,
+    ) -> (Vec<ListedGroup>, Vec<ResponseError>) {
         let (states, kinds) = (Arc::new(states), Arc::new(kinds));
-        let mut listed = Vec::new();
+        let (mut listed, mut errors) = (Vec::new(), Vec::new());
         for partition in self.runtime.partitions() {
             let (states, kinds) = (states.clone(), kinds.clone());
             match self.read(partition, move |shard| shard.list(&states, &kinds)).await {
                 Ok(groups) => listed.extend(groups),
                 // Another broker has become the leader meanwhile.
                 Err(ResponseError::NotCoordinator) if !self.runtime.partitions().contains(&partition) => {}
-                // Nobody else may list these groups. Clients try again after this error.
-                Err(ResponseError::NotCoordinator) => return Err(ResponseError::CoordinatorLoadInProgress),
-                Err(error) => return Err(error),
+                Err(error) => errors.push(error),
             }
         }
         listed.sort_by(|a: &ListedGroup, b: &ListedGroup| a.group_id.cmp(&b.group_id));
-        Ok(listed)
+        (listed, errors)
     }
 
     /// Deletes the offsets of deleted topics in all groups. Tries again in the background where that fails.

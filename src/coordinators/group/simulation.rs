@@ -455,6 +455,22 @@ async fn a_log_that_does_not_answer_ends_the_request_but_not_the_commit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_shard_whose_write_has_failed_hides_no_other_groups() {
+    let world = World::new(GroupConfig::default()).await;
+    let coordinator = &world.coordinator;
+    let mut names = (0..).map(|number| format!("other-{number}"));
+    let other = names.find(|name| coordinator.partition_for(name) != world.partition()).unwrap();
+    coordinator.commit_offsets(commit_request(&other, "", -1, 1)).await.unwrap();
+
+    world.log.inject(world.partition(), Fault::LoseLeadership { survives: false });
+    assert_eq!(world.commit(1).await, Err(ResponseError::NotCoordinator));
+
+    let (available, errors) = coordinator.list_available(Vec::new(), Vec::new()).await;
+    assert_eq!((available.len(), errors), (1, vec![ResponseError::NotCoordinator]));
+    assert_eq!(coordinator.list(Vec::new(), Vec::new()).await, Ok(available));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_append_that_survives_the_loss_of_leadership_is_there_after_the_load() {
     for survives in [true, false] {
         let mut world = World::new(GroupConfig::default()).await;

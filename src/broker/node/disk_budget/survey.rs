@@ -1,5 +1,6 @@
 //! Finds out how far the consumer groups and share groups of the whole cluster have read.
 
+use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{ListGroupsRequest, OffsetFetchRequest};
@@ -14,7 +15,7 @@ use crate::client::ClientError;
 use crate::client::offsets::NEWEST_BY_NAME;
 use crate::group::kinds::GroupKind;
 use crate::peers::brokers::Brokers;
-use crate::protocol::messages::{DescribeShareGroupOffsetsRequest, OffsetsOfGroupRequest};
+use crate::protocol::messages::{AVAILABLE_GROUPS_TAG, DescribeShareGroupOffsetsRequest, OffsetsOfGroupRequest};
 use crate::replica::Partition;
 use crate::types::topic_name::GROUP_METADATA_TOPIC;
 use crate::types::{BrokerId, LeaderEpoch};
@@ -227,9 +228,10 @@ impl Survey {
         have_all_answered
     }
 
-    /// Returns false while the broker still loads groups.
+    /// Returns false if the broker cannot tell of all its groups.
     async fn ask_other(brokers: &Brokers, broker: BrokerId, reads: &mut Reads) -> Result<bool, ClientError> {
-        let listed = brokers.send(broker, &ListGroupsRequest::default()).await?;
+        let request = ListGroupsRequest::default().with_unknown_tagged_field(AVAILABLE_GROUPS_TAG, Bytes::new());
+        let listed = brokers.send(broker, &request).await?;
         let connection = brokers.connection(broker).await?;
         let version = connection.version_of::<OffsetFetchRequest>(NEWEST_BY_NAME)?;
         let mut is_complete = listed.error_code == 0;

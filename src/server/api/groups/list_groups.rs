@@ -10,6 +10,7 @@ use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::RequestContext;
 use crate::api::request::group_strings::str_bytes;
 use crate::group::kinds::GroupKind;
+use crate::protocol::messages::AVAILABLE_GROUPS_TAG;
 use crate::security::acl::Operation;
 
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: ListGroupsRequest) -> ListGroupsResponse {
@@ -20,9 +21,14 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Lis
     if kinds.is_empty() && !request.types_filter.is_empty() {
         return response;
     }
-    let groups = match broker.groups.list(states, kinds).await {
-        Ok(groups) => groups,
-        Err(error) => return response.with_error_code(error.code()),
+    let (groups, error_code) = if request.unknown_tagged_fields.contains_key(&AVAILABLE_GROUPS_TAG) {
+        let (groups, errors) = broker.groups.list_available(states, kinds).await;
+        (groups, errors.first().map_or(0, |error| error.code()))
+    } else {
+        match broker.groups.list(states, kinds).await {
+            Ok(groups) => (groups, 0),
+            Err(error) => return response.with_error_code(error.code()),
+        }
     };
     let access = Access::of(broker, context);
     let sees_all = access.is_unlimited() || access.shows(Operation::Describe, Resource::Cluster);
@@ -36,5 +42,5 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Lis
             .with_group_state(StrBytes::from_static_str(group.state.name()))
             .with_group_type(StrBytes::from_static_str(group.kind.name()))
     });
-    response.with_groups(listed.collect())
+    response.with_error_code(error_code).with_groups(listed.collect())
 }
