@@ -11,12 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{last_run, membership};
+use super::{last_run, membership, rewinds};
 use crate::api::Broker;
 use crate::cluster::{Cluster, MetadataImage};
 use crate::config::directory_history;
 use crate::config::directory_notes::DirectoryNotes;
-use crate::config::meta_properties::LOST_END;
 use crate::store::Health;
 use crate::types::BrokerId;
 
@@ -63,7 +62,8 @@ pub(super) fn at_start(log_dirs: &[&DirectoryNotes]) -> Option<u64> {
 /// Whether a voter has seen a later generation than a killed broker's directory has. A file that cannot be read proves
 /// nothing, and neither does one that a power failure may have set back.
 pub(super) fn went_back(log_dirs: &[&DirectoryNotes], cluster: &Cluster) -> bool {
-    let may_have_lost_power = |notes: &DirectoryNotes| notes.has(LOST_END) && !was_put_back(notes.path());
+    let may_have_lost_power =
+        |notes: &DirectoryNotes| notes.lost_end() == Some(rewinds::POWER_FAILURE) && !was_put_back(notes.path());
     let mut killed = log_dirs.iter().filter(|notes| last_run::was_killed(notes) && !may_have_lost_power(notes));
     killed.any(|notes| (1..cluster.highest_generation()).contains(&Note::read(notes.path()).generation))
 }

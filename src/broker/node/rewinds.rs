@@ -25,6 +25,8 @@ const FENCES: [(Mark, Rewind); 2] =
 
 /// The content of [`LOST_END`] if the only cause is a kill without proof. Then nobody is fenced.
 const UNPROVEN_KILL: &str = "unproven kill";
+/// Its content after a power failure. The store leaves that file too, also in a copy that was made without a snapshot.
+pub(super) const POWER_FAILURE: &str = "power failure";
 
 fn is_unused_backup(notes: &DirectoryNotes) -> bool {
     notes.is_backup() || notes.is_copy_of_running()
@@ -77,7 +79,7 @@ fn may_have_lost_end(notes: &DirectoryNotes, needs_proof: bool) -> bool {
     };
 
     if notes.has_lost_power() {
-        note("");
+        note(POWER_FAILURE);
         return true;
     }
     if let Some(cause) = notes.lost_end() {
