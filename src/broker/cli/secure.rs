@@ -115,7 +115,9 @@ pub fn data_folder(settings: &Settings) -> PathBuf {
     let settings = if resolved.resolve().is_ok() { &resolved } else { settings };
     let folders = settings.get("log.dirs").or_else(|| settings.get("log.dir")).unwrap_or_default();
     let mut all = folders.split(',').map(|folder| kafka_folder::home_of(&absolute(folder.trim())));
-    let known = all.clone().find(|folder| folder.join("secure/token").is_there());
+    let with = |file: &str| all.clone().find(|folder| folder.join("secure").join(file).is_there());
+    // People delete the token to rotate the passwords.
+    let known = with("token").or_else(|| with(CLIENT_FILE));
     known.or_else(|| all.next()).unwrap_or_default()
 }
 
@@ -722,6 +724,8 @@ mod tests {
         assert_eq!(data_folder(&given), second.path());
         apply(&mut Settings::default(), first.path(), None).unwrap();
         assert_eq!(data_folder(&given), first.path());
+        fs::remove_file(first.path().join("secure/token")).unwrap();
+        assert_eq!(data_folder(&given), first.path(), "also during a rotation");
     }
 
     #[test]
