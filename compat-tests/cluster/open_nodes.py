@@ -86,9 +86,10 @@ def test_a_controller_without_an_authorizer_opens_no_broker_that_has_one() -> No
         cluster.restart(controller)
 
         tool("topics", "--create", "--topic", "allowed", node=broker)
-        (deleted,) = ask(broker, "DeleteTopics", 5, {"TopicNames": ["orders"], "TimeoutMs": 30_000})["Responses"]
-        assert deleted["ErrorCode"] == TOPIC_AUTHORIZATION_FAILED
-        assert {"allowed", "orders"} <= set(tool("topics", "--list", node=controller).split())
+        wider = {"Topics": [{"Name": "orders", "Count": 9, "Assignments": None}], "TimeoutMs": 30_000}
+        (result,) = ask(broker, "CreatePartitions", 2, wider)["Results"]
+        assert result["ErrorCode"] == TOPIC_AUTHORIZATION_FAILED
+        assert "allowed" in tool("topics", "--list", node=controller).split()
 
 
 def test_the_closed_leader_of_the_registry_checks_the_changes_that_an_open_node_passes_on() -> None:
