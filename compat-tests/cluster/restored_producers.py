@@ -1,15 +1,18 @@
-"""Transactional producers that keep running while their only broker goes back in time."""
+"""Transactional producers and members of groups that keep running while their only broker goes back in time."""
 
 import pathlib
 import shutil
+from typing import Any
 
 from backups import BACK_UP, RESTORE, RESTORE_SEVERAL, PageNode, TwoDisks
+from bad_sectors import bad_sector
 from confluent_kafka import KafkaError, KafkaException, Producer
 from damage import values
 from folders import TRANSACTIONAL, Clients
 from hanging_transactions import SETTINGS, begin, lose_power, take_snapshot
 from losses import create, log_dirs
-from nodes import Cluster, Node, eventually, tool
+from nodes import Cluster, Node, eventually, tool, until
+from raw_batches import ask
 from snapshots import generation, rolled_back
 from wire import records
 
@@ -132,8 +135,8 @@ def test_late_fences_are_stored_although_the_disk_has_taken_no_mark() -> None:
         eventually("it is aborted unasked", lambda: "CompleteAbort" in tool("transactions", "list", node=node), 60)
 
 
-def with_controller_apart(settings: dict, brokers: int) -> Cluster:
-    cluster = Cluster(voters=1, settings=settings, outside=brokers)
+def with_controller_apart(settings: dict, brokers: int, log_dirs: int = 1) -> Cluster:
+    cluster = Cluster(voters=1, settings=settings, outside=brokers, log_dirs=log_dirs)
     controller = cluster.nodes[1]
     controller.settings |= {"process.roles": "controller", "listeners": controller.settings["listeners"].split(",")[1]}
     controller.is_ready = lambda: True
@@ -181,28 +184,97 @@ def test_a_single_node_fences_producers_if_its_controller_is_apart() -> None:
 
 
 def test_a_single_node_fences_producers_if_only_its_controller_notices_the_snapshot() -> None:
-    check_witnessed_snapshot(keeps_times=False)
+    check_witnessed_snapshot()
 
 
 def test_a_single_node_fences_producers_if_rsync_puts_a_snapshot_back() -> None:
     check_witnessed_snapshot(keeps_times=True)
 
 
-def check_witnessed_snapshot(keeps_times: bool) -> None:
+def test_a_single_node_fences_producers_if_a_snapshot_has_a_later_end_mark() -> None:
+    """As in a copy of a running broker. A power failure leaves the same, and fences no producer."""
+    check_witnessed_snapshot(later_files=("end-mark",))
+
+
+def raise_generation(node: Node) -> None:
+    # The broker tells of one generation before it writes the next, and needs the controller to learn of a topic.
+    for number in range(3):
+        before = generation(node)
+        create(node, f"tick-{number}", "2")
+        eventually("the generation rises", lambda before=before: generation(node) != before)
+
+
+def check_witnessed_snapshot(keeps_times: bool = False, later_files: tuple[str, ...] = ()) -> None:
     with with_controller_apart(SETTINGS | {"broker.heartbeat.interval.ms": 100}, brokers=1) as cluster:
         node = cluster.nodes[2]
         create(node, "records", "2")
         producer = begin(node, "grows", "a part")
         with rolled_back(node, keeps_times):
             write(producer, "lost")
-            # The broker tells of one generation before it writes the next, and needs the controller to learn of a topic.
-            for number in range(3):
-                before = generation(node)
-                create(node, f"tick-{number}", "2")
-                eventually("the generation rises", lambda before=before: generation(node) != before)
+            raise_generation(node)
+            later = {name: (log_dirs(node)[0] / name).read_bytes() for name in later_files}
 
+        for name, content in later.items():
+            (log_dirs(node)[0] / name).write_bytes(content)
         cluster.restart(node)
         assert_fenced(producer)
+
+
+def test_a_log_directory_that_was_offline_fences_no_producer() -> None:
+    """Its generation stays behind, although it has lost nothing."""
+    with with_controller_apart(SETTINGS | {"broker.heartbeat.interval.ms": 100}, brokers=1, log_dirs=2) as cluster:
+        node = cluster.nodes[2]
+        create(node, "records", "2")
+        producer = begin(node, "stays", "before")
+
+        node.kill()
+        with bad_sector(node, log_dirs(node)[1] / "store.properties"):
+            cluster.restart(node)
+            raise_generation(node)
+            assert node.stop() == 0
+        assert "are not served" in node.log
+
+        cluster.restart(node)
+        producer.commit_transaction(60)
+        eventually("it is read", lambda: values(node) == ["before"])
+
+
+def join_and_commit(node: Node) -> dict[str, Any]:
+    """As an old client, which would not notice that records are gone. Returns the body of its heartbeats."""
+    join = {"GroupId": "old", "SessionTimeoutMs": 600_000, "ProtocolType": "consumer", "Protocols": [{"Name": "range", "Metadata": b""}]}
+    joined, _ = until("it joins", lambda: (answer := ask(node, "JoinGroup", 0, join))["ErrorCode"] == 0 and answer)
+    member = {"GroupId": "old", "MemberId": joined["MemberId"], "GenerationId": joined["GenerationId"]}
+    assert ask(node, "SyncGroup", 0, member)["ErrorCode"] == 0
+
+    topics = [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 0}]}]
+    commit = {"GroupId": "old", "MemberId": joined["MemberId"], "GenerationIdOrMemberEpoch": joined["GenerationId"], "Topics": topics}
+    assert ask(node, "OffsetCommit", 5, commit)["Topics"][0]["Partitions"][0]["ErrorCode"] == 0
+    return member
+
+
+def test_a_single_node_fences_members_if_their_directory_opens_late_after_a_snapshot() -> None:
+    cluster = with_controller_apart({"broker.heartbeat.interval.ms": 100}, brokers=1, log_dirs=2)
+    node = cluster.nodes[2]
+    first, second = log_dirs(node)
+    node.settings["cordoned.log.dirs"] = first
+    with cluster:
+        create(node, "__consumer_offsets", "2")
+        assert node.stop() == 0
+        node.settings["cordoned.log.dirs"] = second
+        cluster.restart(node)
+        create(node, "records", "2")
+        member = join_and_commit(node)
+        with rolled_back(node):
+            raise_generation(node)
+
+        with bad_sector(node, second / "store.properties"):
+            cluster.restart(node)
+            assert node.stop() == 0
+        assert "are not served" in node.log
+
+        cluster.restart(node)
+        until("the group is loaded", lambda: ask(node, "OffsetFetch", 5, {"GroupId": "old", "Topics": None})["ErrorCode"] == 0)
+        assert ask(node, "Heartbeat", 0, member)["ErrorCode"] == KafkaError.UNKNOWN_MEMBER_ID
 
 
 def test_a_single_node_fences_producers_if_its_disk_takes_no_mark() -> None:

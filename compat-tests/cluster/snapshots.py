@@ -56,10 +56,10 @@ def rolled_back(node: Node, keeps_times: bool = False) -> Iterator[None]:
 
     With `keeps_times`, they get their old times, as from `rsync -a`.
     """
-    (folder,) = log_dirs(node)
 
     def files() -> list[pathlib.Path]:
-        return [path for path in folder.rglob("*") if path.is_file() and not any(word in path.name for word in ("ballast", "spare"))]
+        paths = [path for folder in log_dirs(node) for path in folder.rglob("*")]
+        return [path for path in paths if path.is_file() and not any(word in path.name for word in ("ballast", "spare"))]
 
     freeze(node)
     saved = {path: path.read_bytes() for path in files()}
@@ -79,7 +79,7 @@ def rolled_back(node: Node, keeps_times: bool = False) -> Iterator[None]:
 
 
 def generation(node: Node) -> bytes:
-    path = pathlib.Path(node.settings["log.dirs"]) / "history" / "generation"
+    path = log_dirs(node)[0] / "history" / "generation"
     return path.read_bytes() if path.exists() else b""
 
 
