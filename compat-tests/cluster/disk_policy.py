@@ -161,7 +161,7 @@ def test_disk_policy_deletes_nothing_for_a_finished_reassignment_after_a_restart
         plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "clicks", "partition": 0, "replicas": [1]}]}))
         tool("reassign-partitions", "--execute", "--reassignment-json-file", plan, node=node)
         until("it has moved", lambda: "\tReplicas: 1\t" in tool("topics", "--describe", "--topic", "clicks", node=node))
-        assert node.stop() == 0
+        node.kill()
         cluster.restart(node)
 
         # Nothing shows that the broker has decided to delete nothing.
@@ -169,6 +169,11 @@ def test_disk_policy_deletes_nothing_for_a_finished_reassignment_after_a_restart
         assert (start(node, "orders"), start(node, "clicks")) == (0, 0)
         write(node, "orders", range(100, 130))
         eventually("producers displace old records", lambda: start(node, "orders") > 0)
+
+        assert node.stop() == 0
+        node.settings["ottla.disk.budget.bytes"] = 32 << 20
+        cluster.restart(node)
+        eventually("a lower budget deletes unasked", lambda: start(node, "orders") + start(node, "clicks") > 140)
 
 
 @Schedule(seconds=10)

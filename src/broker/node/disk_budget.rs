@@ -88,8 +88,11 @@ pub async fn watch(broker: Arc<Host>, survey: Survey, losses: Arc<Losses>) {
         budget.deleter.serve_followers().await;
 
         let mut round = Round::default();
+        let budget_bytes = u64::try_from(broker.config().disk_budget_bytes).ok();
+        pools.note_budget(budget_bytes).await;
+
         budget.measured_at = Instant::now();
-        let measured = pools.measure(u64::try_from(broker.config().disk_budget_bytes).ok());
+        let measured = pools.measure(budget_bytes);
         let targets = pools.targets(&broker.config());
         for (pool, level) in pools.all_mut().zip(measured) {
             pool.note_taken().await;

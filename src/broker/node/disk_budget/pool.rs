@@ -12,7 +12,7 @@ use super::cache::uses_bucket;
 use super::claim::{Claim, Inherited};
 use super::forecast::Forecast;
 use super::pace::{Change, Pace};
-use super::space_note::{self, COPIED_OVER_BUDGET, COPIED_OVER_DISK, SpaceNote, TAKEN};
+use super::space_note::{self, BUDGET, SpaceNote, TAKEN, UNREADABLE};
 use crate::config::BrokerConfig;
 use crate::replica::Partition;
 use crate::replica::space::{DirectorySpace, EVICTION_PERCENT};
@@ -38,6 +38,7 @@ const IN_SYNC_LATELY: Duration = Duration::from_secs(60);
 pub struct Pools {
     file_systems: Vec<Pool>,
     budget: Pool,
+    budget_note: SpaceNote,
 }
 
 #[derive(Default)]
@@ -52,8 +53,8 @@ pub struct Pool {
     inherited: Inherited,
     /// By how much copied records have brought the pool over its limit. They displace others only as clients write.
     copied_bytes: u64,
-    copied_note: SpaceNote,
-    is_budget: bool,
+    /// Until the first measurement: by how much somebody has lowered the budget since the last run.
+    lowered_bytes: Option<u64>,
     /// Kafka's files, at the last measurement.
     borrowed_bytes: u64,
     in_sync_at: HashMap<TopicIdPartition, Instant>,
@@ -112,7 +113,8 @@ impl Spared {
 
 impl Pools {
     pub async fn find(broker: &Host) -> Self {
-        let mut budget = Pool { is_budget: true, ..Pool::default() };
+        let (mut budget, mut budget_note) = (Pool::default(), SpaceNote::default());
+        let mut earlier_budget_bytes = None;
         let mut by_device: BTreeMap<Option<u64>, Pool> = BTreeMap::new();
         for directory in &broker.replicas.space().directories {
             if directory.store.offline().is_some() {
@@ -122,20 +124,30 @@ impl Pools {
 
             let path = directory.store.path().to_owned();
             let look = move || {
-                let notes = [TAKEN, COPIED_OVER_DISK, COPIED_OVER_BUDGET].map(|file| space_note::read(&path, file));
+                let notes = [TAKEN, BUDGET].map(|file| space_note::read(&path, file));
                 (path.metadata().ok().map(|found| found.dev()), notes)
             };
-            let (device, [taken_bytes, over_disk_bytes, over_budget_bytes]) =
+            let (device, [taken_bytes, budget_bytes]) =
                 crate::types::task::spawn_blocking(look).await.unwrap_or_default();
 
             let pool = by_device.entry(device).or_default();
             pool.claim = Claim::after_restart(pool.claim_note.resume(taken_bytes));
-            pool.copied_bytes = pool.copied_note.resume(over_disk_bytes);
-            budget.copied_bytes = budget.copied_note.resume(over_budget_bytes);
+            budget_note.resume(budget_bytes);
+            earlier_budget_bytes = earlier_budget_bytes.max(budget_bytes);
             pool.members.push(Arc::clone(directory));
             budget.members.push(Arc::clone(directory));
         }
-        Self { file_systems: by_device.into_values().collect(), budget }
+
+        let lowered_bytes = lowered_bytes(earlier_budget_bytes, u64::try_from(broker.config().disk_budget_bytes).ok());
+        let mut pools = Self { file_systems: by_device.into_values().collect(), budget, budget_note };
+        pools.all_mut().for_each(|pool| pool.lowered_bytes = Some(lowered_bytes));
+        pools
+    }
+
+    /// For the next start.
+    pub async fn note_budget(&mut self, configured_bytes: Option<u64>) {
+        let log_dirs = self.budget.members.iter().map(|member| member.store.path());
+        self.budget_note.update(log_dirs, BUDGET, configured_bytes).await;
     }
 
     pub fn all_mut(&mut self) -> impl Iterator<Item = &mut Pool> {
@@ -204,15 +216,10 @@ impl Pool {
         self.limited.iter().any(|member| refuses(&*member.store))
     }
 
-    /// Notes for the next start what other programs and copied records have taken from the other records.
+    /// Notes for the next start what other programs have taken from the records.
     pub async fn note_taken(&mut self) {
-        let log_dirs = || self.members.iter().map(|member| member.store.path());
-        self.claim_note.update(log_dirs(), TAKEN, self.claim.bytes_to_remember()).await;
-
-        let file = if self.is_budget { COPIED_OVER_BUDGET } else { COPIED_OVER_DISK };
-        // A note may be 1 % off, and too low a number would delete records. The next start cuts it to the real excess.
-        let rounded_bytes = self.copied_bytes.saturating_add(self.copied_bytes / 50);
-        self.copied_note.update(log_dirs(), file, Some(rounded_bytes).filter(|bytes| *bytes > 0)).await;
+        let log_dirs = self.members.iter().map(|member| member.store.path());
+        self.claim_note.update(log_dirs, TAKEN, self.claim.bytes_to_remember()).await;
     }
 
     /// Says whether producers should wait when the pool is full, or get an error.
@@ -241,6 +248,7 @@ impl Pool {
     }
 
     fn level(&mut self, budget_bytes: Option<u64>, counted_bytes: u64) -> Option<Level> {
+        let lowered_bytes = self.lowered_bytes.take();
         let live_bytes = self.live_bytes();
         let capacity_bytes = self.capacity_bytes;
         // `ottla adopt --finish` turns Kafka's files into live records, which no client has written.
@@ -282,7 +290,12 @@ impl Pool {
         let for_room_bytes = if self.stores().any(|store| is_low(&**store)) { live_bytes / 100 } else { 0 };
         self.copied_bytes =
             self.copied_bytes.saturating_add(copied_bytes).saturating_sub(client_bytes + for_room_bytes);
-        self.copied_bytes = self.copied_bytes.min(live_bytes.saturating_sub(allowed_bytes));
+        let excess_bytes = live_bytes.saturating_sub(allowed_bytes);
+        self.copied_bytes = self.copied_bytes.min(excess_bytes);
+        if let Some(lowered_bytes) = lowered_bytes {
+            // The last process may have copied records up to its end, so no note could say how many.
+            self.copied_bytes = self.copied_bytes.max(excess_bytes.saturating_sub(lowered_bytes));
+        }
 
         let soon_bytes = (self.pace.latest_bytes_per_s * SOON_S) as u64;
         Some(Level {
@@ -344,6 +357,16 @@ impl Pool {
     }
 }
 
+/// By how much a budget is below the one that the last run has noted. A new budget is lower than any other.
+fn lowered_bytes(noted_bytes: Option<u64>, configured_bytes: Option<u64>) -> u64 {
+    match (noted_bytes, configured_bytes) {
+        (Some(UNREADABLE), _) | (_, None) => 0,
+        (None, Some(_)) => u64::MAX,
+        // A note may be 1 % off.
+        (Some(noted), Some(configured)) => noted.saturating_sub(configured + configured / 100),
+    }
+}
+
 fn is_low(store: &dyn RecordStore) -> bool {
     matches!(store.health(), Health::LowSpace { .. })
 }
@@ -359,6 +382,16 @@ fn spared_for_kafka(files_bytes: u64, borrowers_bytes: u64, appended_bytes: u64,
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_start_deletes_only_for_a_new_or_lower_budget() {
+        assert_eq!(lowered_bytes(None, Some(1000)), u64::MAX);
+        assert_eq!(lowered_bytes(Some(3000), Some(1000)), 1990);
+        for noted in [500, 1000, 1010, UNREADABLE] {
+            assert_eq!(lowered_bytes(Some(noted), Some(1000)), 0);
+        }
+        assert_eq!(lowered_bytes(Some(1000), None), 0);
+    }
 
     #[test]
     fn nothing_is_deleted_for_kafkas_expired_segments() {

@@ -14,10 +14,8 @@ use crate::types::task::spawn_blocking;
 // With the dot, no version takes these for somebody else's files.
 /// What records had before other programs took some. Otherwise each start would give those another quarter.
 pub const TAKEN: &str = ".space-taken";
-/// By how much copied records have brought the file system over its limit.
-pub const COPIED_OVER_DISK: &str = ".copied-over-disk";
-/// The same for `ottla.disk.budget.bytes`.
-pub const COPIED_OVER_BUDGET: &str = ".copied-over-budget";
+/// `ottla.disk.budget.bytes`. A start deletes records only as far as somebody has lowered it.
+pub const BUDGET: &str = ".disk-budget";
 
 /// What the spare space lends for one on a full disk.
 const ROOM_BYTES: u64 = 64 * 1024;
@@ -25,11 +23,14 @@ const ROOM_BYTES: u64 = 64 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Blocks. An unreadable number counts as the highest, which spares the most records.
+/// Stands for a number that cannot be read. It must spare the most records.
+pub const UNREADABLE: u64 = u64::MAX;
+
+/// Blocks.
 pub fn read(log_dir: &Path, file: &str) -> Option<u64> {
     match fs::read_to_string(log_dir.join(file)) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
-        text => Some(text.ok().and_then(|text| text.parse().ok()).unwrap_or(u64::MAX)),
+        text => Some(text.ok().and_then(|text| text.parse().ok()).unwrap_or(UNREADABLE)),
     }
 }
 
