@@ -68,16 +68,6 @@ pub(super) fn went_back(log_dirs: &[&DirectoryNotes], cluster: &Cluster) -> bool
     killed.any(|notes| (1..cluster.highest_generation()).contains(&Note::read(notes.path()).generation))
 }
 
-/// For a directory that takes no part in this run. Its generation stays behind, although it loses nothing.
-pub(super) fn forget(directory: &Path) {
-    let note = Note::read(directory);
-    if note.generation > 0
-        && let Err(error) = (Note { generation: 0, ..note }).write(directory)
-    {
-        tracing::debug!(path = %directory.display(), %error, "the next start may take this directory for a restored one");
-    }
-}
-
 /// Whether a tool has restored the file with its old mtime. `rsync -a` does so, and skips the files of
 /// [`crate::store::continuity`] if its copy is from the same run.
 pub(super) fn was_put_back(directory: &Path) -> bool {

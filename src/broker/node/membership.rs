@@ -479,10 +479,6 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     // The groups in a directory that did not open are not fenced yet.
     let online = backups::online_directories(&config, broker.replicas.stores());
     rewinds::forget(directories.iter().filter(|directory| online.contains(directory)));
-    // After a restore, the generation of an offline directory is what makes a later start fence its groups.
-    if !is_witnessed {
-        directories.iter().filter(|one| offline.contains(one)).for_each(|one| generation::forget(one));
-    }
     broker.replicas.create_missing(broker.cluster.image().offset());
     // The start need not wait for the disk.
     let has_gaps = broker.replicas.partitions().iter().any(|partition| partition.was_repaired());
