@@ -113,3 +113,21 @@ def test_an_edited_declaration_shortens_a_retention_only_once_in_a_cluster() -> 
         set_retention(first, 5_000_000)
         for node in (third, first, second):
             check_restart(cluster, node, 5_000_000)
+
+
+def test_an_edit_during_an_upgrade_shortens_no_retention_after_it() -> None:
+    cluster = Cluster(voters=1, outside=1, kind=releases.of(releases.released(releases.VERSION_0_2)))
+    first, second = cluster.nodes.values()
+    declare(cluster, 5_000_000)
+    with cluster:
+        check_restart(cluster, first, 5_000_000)
+        check_restart(cluster, second, 5_000_000)
+        declare(cluster, 4_000_000)
+        check_restart(cluster, first, 5_000_000)
+
+        tool("features", "upgrade", "--release-version", "4.4", node=first)
+        set_retention(first, 9_000_000)
+        check_restart(cluster, second, 9_000_000)
+
+        declare(cluster, 3_000_000)
+        check_restart(cluster, second, 3_000_000)

@@ -112,7 +112,9 @@ pub(super) async fn apply(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> R
     }
     tell_others(broker, declared, before).await?;
 
-    if earlier != Some(&now)
+    // A note from before would make a later start apply an edit that other nodes have had all along.
+    if notices_edits(&broker.cluster.image())
+        && earlier != Some(&now)
         && let Err(error) = may_block(|| directory_history::write(directory, NOTE, &now))
     {
         warn!(%error, "cannot note the declared topics for the next start");
@@ -120,15 +122,16 @@ pub(super) async fn apply(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> R
     Ok(())
 }
 
+/// Until an upgrade is finalised, a node cannot know what the files of other brokers have declared.
+fn notices_edits(image: &MetadataImage) -> bool {
+    declared_configs::can_be_noted(image) || image.brokers().count() == 1
+}
+
 /// Whether somebody has just written this value into the file: neither this node's last start nor another node had it.
 fn is_edited(image: &MetadataImage, earlier: &Declarations, topic: &str, pair: &(String, String)) -> bool {
     let (key, value) = pair;
     let is_new_here = earlier.get(topic).is_none_or(|configs| !configs.contains(pair));
-    let is_new_for_all = match declared_configs::can_be_noted(image) {
-        true => declared_configs::noted(image, topic, key) != Some(value),
-        false => image.brokers().count() == 1,
-    };
-    is_new_here && is_new_for_all
+    is_new_here && notices_edits(image) && declared_configs::noted(image, topic, key) != Some(value)
 }
 
 /// Notes in the metadata what the other nodes must know of this node's declarations.
@@ -328,9 +331,10 @@ async fn configure(
     if changes.is_empty() {
         return Ok(());
     }
-    let keys: Vec<Arc<str>> = changes.keys().cloned().collect();
+    let values: Vec<_> =
+        changes.iter().filter_map(|(key, change)| Some(format!("{key}={}", change.value.as_ref()?))).collect();
     set_configs(broker, resource, changes).await?.map_err(|reason| refused(wanted, reason))?;
-    info!(topic = wanted.name, ?keys, "changed the configuration of a declared topic");
+    info!(topic = wanted.name, ?values, "changed the configuration of a declared topic");
     Ok(())
 }
 
