@@ -83,7 +83,8 @@ def set_retention(node: Node, retention_ms: int) -> None:
 
 def check_restart(cluster: Cluster, node: Node, expected_retention_ms: int) -> None:
     assert node.stop() == 0
-    node.program = None
+    if isinstance(node, releases.AnyNode):
+        node.program = None
     cluster.restart(node)
     assert f"retention.ms={expected_retention_ms}" in tool("topics", "--describe", "--topic", "records", node=node)
 
