@@ -79,7 +79,8 @@ def rolled_back(node: Node, keeps_times: bool = False) -> Iterator[None]:
 
 
 def generation(node: Node) -> bytes:
-    path = log_dirs(node)[0] / "history" / "generation"
+    first, *_ = str(node.settings["log.dirs"]).split(",")
+    path = pathlib.Path(first, "history", "generation")
     return path.read_bytes() if path.exists() else b""
 
 
