@@ -15,7 +15,6 @@ from load import Writer, consumer, read_all
 from losses import RECORDS, create, log_dirs, read, write
 from nodes import CLUSTER_ID, OTTLA, Cluster, Node, tool, until
 from outcomes import NotRun
-from raw_batches import ask
 from replication import bootstrap, in_sync, until_in_sync
 
 # Larger than the files in which a broker notes how it runs, and smaller than its records.
@@ -81,26 +80,6 @@ def test_a_failed_disk_does_not_rejoin_the_isr_of_an_idle_partition() -> None:
         until("it is back", lambda: str(failing.port) in tool("cluster", "list-endpoints", node=leader), 60)
         time.sleep(3)
         assert in_sync(leader, "idle") == [1]
-
-
-def test_a_failed_commit_hides_no_other_group() -> None:
-    cluster = Cluster(voters=1, settings={"offsets.topic.num.partitions": 2})
-    node = cluster.nodes[1]
-    node.within = ("env", "--ignore-signal=XFSZ")
-    with cluster:
-        create(node, "records", "1")
-        write(node, "records", "x" * 100, 5000)
-        # These names have different partitions of __consumer_offsets.
-        for group in ("a", "b"):
-            tool("consumer-groups", "--reset-offsets", "--group", group, "--topic", "records", "--to-earliest", "--execute", node=node)
-
-        subprocess.run(["prlimit", "--pid", str(node.process.pid), f"--fsize={LARGEST_FILE}"], check=True)
-        topics = [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 1}]}]
-        answer = ask(node, "OffsetCommit", 8, {"GroupId": "a", "Topics": topics})
-        assert answer["Topics"][0]["Partitions"][0]["ErrorCode"] != 0
-
-        listed = ask(node, "ListGroups", 4, {})
-        assert (listed["ErrorCode"], [group["GroupId"] for group in listed["Groups"]]) == (0, ["b"])
 
 
 def damage_last(node: Node, text: bytes) -> None:

@@ -11,10 +11,11 @@ from collections.abc import Callable, Iterator
 from backups import closed_nodes
 from bad_sectors import WRITTEN, bad_sector, refusal, run_store, stopped_node
 from damage import values
-from disks import store
+from disks import LARGEST_FILE, store
 from hanging_transactions import SETTINGS, begin
 from losses import create, fill_directories, log_dirs, read, write
-from nodes import OTTLA, Cluster, Node, eventually, until
+from nodes import OTTLA, Cluster, Node, eventually, tool, until
+from raw_batches import ask
 from runner import Schedule
 
 # More calls than any check repeats.
@@ -242,3 +243,23 @@ def test_a_start_without_enough_threads_does_not_hang() -> None:
         node.within = ()
         cluster.restart(node)
         assert values(node) == WRITTEN
+
+
+def test_a_failed_commit_hides_no_other_group() -> None:
+    cluster = Cluster(voters=1, settings={"offsets.topic.num.partitions": 2})
+    node = cluster.nodes[1]
+    node.within = ("env", "--ignore-signal=XFSZ")
+    with cluster:
+        create(node, "records", "1")
+        write(node, "records", "x" * 100, 5000)
+        # These names have different partitions of __consumer_offsets.
+        for group in ("a", "b"):
+            tool("consumer-groups", "--reset-offsets", "--group", group, "--topic", "records", "--to-earliest", "--execute", node=node)
+
+        subprocess.run(["prlimit", "--pid", str(node.process.pid), f"--fsize={LARGEST_FILE}"], check=True)
+        topics = [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 1}]}]
+        answer = ask(node, "OffsetCommit", 8, {"GroupId": "a", "Topics": topics})
+        assert answer["Topics"][0]["Partitions"][0]["ErrorCode"] != 0
+
+        listed = ask(node, "ListGroups", 4, {})
+        assert (listed["ErrorCode"], [group["GroupId"] for group in listed["Groups"]]) == (0, ["b"])
