@@ -20,6 +20,7 @@ from runner import Schedule
 
 # More calls than any check repeats.
 BURST = 8
+AVAILABLE_GROUPS_TAG = 20_042
 IS_LONG = bool(os.environ.get("OTTLA_TEST_LONG"))
 
 
@@ -263,3 +264,6 @@ def test_a_failed_commit_hides_no_other_group() -> None:
 
         listed = ask(node, "ListGroups", 4, {})
         assert (listed["ErrorCode"], [group["GroupId"] for group in listed["Groups"]]) == (0, ["b"])
+        # A broker with a full disk must know that the list is incomplete.
+        available = ask(node, "ListGroups", 4, {AVAILABLE_GROUPS_TAG: b""})
+        assert available["ErrorCode"] != 0 and available["Groups"] == listed["Groups"]

@@ -190,6 +190,21 @@ def test_a_rotation_of_the_passwords_refuses_the_old_token() -> None:
         assert "letters" not in tool("topics", "--list", "--command-config", old_login, node=first, check=False)
 
 
+def test_a_node_keeps_its_old_token_if_the_file_for_clients_is_deleted_too() -> None:
+    with machines(1, "SASL_SSL") as (machine,):
+        ready(machine.start("--cluster", "--token", str(common_token(machine))))
+        machine.tool("topics", "--create", "--topic", "letters")
+        assert machine.stop() == 0
+
+        secrets = machine.folder / "data" / "secure"
+        (secrets / "token").unlink()
+        assert f"delete {secrets / 'client.properties'} too" in machine.start().refusal()
+
+        (secrets / "client.properties").unlink()
+        ready(machine.start())
+        assert "letters" in machine.tool("topics", "--list")
+
+
 @Schedule(seconds=15)
 def test_a_closed_cluster_has_nodes_with_one_role() -> None:
     with machines(4, "SASL_SSL") as all_four:

@@ -9,7 +9,7 @@ from wire import records
 from wire.connection import Connection
 
 
-def ask(node: Node, api: str, version: int, values: dict[str, Any]) -> dict[str, Any]:
+def ask(node: Node, api: str, version: int, values: dict[Any, Any]) -> dict[str, Any]:
     with contextlib.closing(Connection(node.bootstrap)) as connection:
         connection.send(api, version, values)
         return connection.receive(api, version, 60)
