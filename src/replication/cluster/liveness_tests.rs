@@ -261,6 +261,36 @@ async fn a_broker_that_leaves_hands_over_what_it_leads_before_it_stops() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_controller_that_has_closed_the_pulses_does_not_fence_running_brokers_with_one_that_ends() {
+    for is_killed in [false, true] {
+        let quorum = three_brokers().await;
+        let controller = quorum.leader().await;
+        let ending = controller.node_id() % 3 + 1;
+        let running = ending % 3 + 1;
+        assert_eq!(create_topics(&controller, vec![topic("t", 9).with_replication_factor(3)]).await, Ok(vec![0]));
+        let epochs = || {
+            let image = controller.image();
+            let led = image.topic("t").unwrap().partitions.iter().filter(|state| state.leader == running);
+            led.map(|state| state.leader_epoch).collect::<Vec<_>>()
+        };
+        let led_before = epochs().len();
+
+        if is_killed {
+            quorum.down(ending).await;
+            sleep(Duration::from_millis(1)).await;
+            quorum.close_pulses_at(controller.node_id());
+        } else {
+            quorum.close_pulses_at(controller.node_id());
+            quorum.node(ending).leave(Instant::now()).await;
+        }
+
+        until_fenced(&quorum, ending, true).await;
+        let kept = epochs().into_iter().filter(|epoch| *epoch == 0).count();
+        assert!(led_before > 0 && kept == led_before, "killed: {is_killed}; it leads in the epochs {:?}", epochs());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_broker_that_leaves_does_not_wait_for_a_quorum_that_is_gone() {
     let quorum = three_brokers().await;
     let last = quorum.leader().await.node_id();

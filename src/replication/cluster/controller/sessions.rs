@@ -185,7 +185,7 @@ impl Guard {
                     // Those that have not come back are dead, too. This process must have been there for a moment to know that.
                     let still_waits = PULSES_COME_WITHIN.saturating_sub(self.sessions.age());
                     if still_waits.is_zero() {
-                        let is_silent = |other: &BrokerState| !contacts.has_pulse(other.id, other.incarnation_id);
+                        let is_silent = |other: &BrokerState| !contacts.shows_life(other.id, other.incarnation_id);
                         let silent = others.iter().filter(|other| is_silent(other));
                         dead.extend(silent.map(|other| (other.id, other.epoch, true)));
                         dead.sort_unstable();

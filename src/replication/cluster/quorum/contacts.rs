@@ -297,6 +297,16 @@ impl Contacts {
         self.state.lock().pulses.iter().any(is_open)
     }
 
+    /// Whether this process has an open pulse, or has just spoken and no pulse has shown its end. A missing pulse alone
+    /// proves nothing: this node closes them all when it stops, while it still decides.
+    pub fn shows_life(&self, node: BrokerId, incarnation: Uuid) -> bool {
+        let state = self.state.lock();
+        match state.pulses.iter().find(|pulse| pulse.node == node && pulse.incarnation == incarnation) {
+            Some(pulse) => pulse.end.is_none(),
+            None => state.speakers.get(&node).is_some_and(|(known, at)| *known == incarnation && at.elapsed() < ALIVE),
+        }
+    }
+
     /// Whether a process that runs should open a new pulse. One that has said goodbye must not.
     pub fn misses_pulse(&self, node: BrokerId, incarnation: Uuid) -> bool {
         let state = self.state.lock();

@@ -378,6 +378,12 @@ impl Quorum {
         self.wires.nodes.lock().values().cloned().collect()
     }
 
+    /// The node closes the pulses that lead to it, as it does when it stops. The others have not noticed that yet.
+    pub fn close_pulses_at(&self, node: BrokerId) {
+        let cluster = self.node(node);
+        (0..CONNECTION.load(Ordering::Relaxed)).for_each(|connection| cluster.connection_given_up(connection));
+    }
+
     /// Nothing goes from one to the other.
     pub fn cut(&self, from: BrokerId, to: BrokerId) {
         self.wires.cut.lock().insert((from, to));

@@ -298,7 +298,7 @@ impl Voter {
             }
             let is_dead = |other: &&Arc<BrokerState>| {
                 let is_this = other.incarnation_id == self.incarnation_id();
-                let is_silent = !is_this && !self.contacts().has_pulse(other.id, other.incarnation_id);
+                let is_silent = !is_this && !self.contacts().shows_life(other.id, other.incarnation_id);
                 !other.fenced && (is_silent || image.was_restored_after(other.epoch))
             };
             let (before, others): (Vec<_>, Vec<_>) = image.brokers().partition(|other| other.id == leaving);
