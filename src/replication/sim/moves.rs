@@ -3,9 +3,10 @@
 
 use arc_swap::ArcSwap;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::runtime::Runtime;
 use uuid::Uuid;
 
@@ -27,8 +28,8 @@ use crate::protocol::record_batch::{BatchView, Batches};
 use crate::replica::manager::ReplicaOptions;
 use crate::replica::partition::{Acks, ReplicaError};
 use crate::replica::{Partition, ReplicaManager};
-use crate::store::RecordStore;
 use crate::store::disk::{DiskStore, StoreOptions};
+use crate::store::{RecordStore, TRUNCATED};
 use crate::types::TopicIdPartition;
 use crate::types::lease::Lease;
 
@@ -97,7 +98,18 @@ impl Machine {
         Arc::new(store.unwrap_or_else(|error| panic!("seed {}: {error}", self.seed)))
     }
 
+    /// A kill can leave an empty file in `truncated/`. A real restart knows by its time that an earlier process has left it.
+    /// These starts share one process, which would take it for a failed attempt of its own, and wait a minute.
+    fn backdate_saved_records(&self) {
+        let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+        let log_dirs = entries(self.folder.path().to_owned());
+        for file in log_dirs.flat_map(|log_dir| entries(log_dir.join(TRUNCATED))).flat_map(entries) {
+            File::open(file).and_then(|file| file.set_modified(SystemTime::UNIX_EPOCH)).expect("a saved file");
+        }
+    }
+
     fn start(&mut self) -> Process {
+        self.backdate_saved_records();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
         let stores = vec![self.open(0), self.open(1)];
         let config = Arc::new(BrokerConfig::new(Settings::default()).expect("defaults"));
