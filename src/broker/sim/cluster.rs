@@ -12,6 +12,7 @@ mod compacted;
 mod damage;
 mod disk_policies;
 mod divergence;
+mod failed_reads;
 mod faults;
 mod full_disks;
 mod handovers;
@@ -57,6 +58,7 @@ use crate::replica::manager::ReplicaOptions;
 use crate::replica::partition::Acks;
 use crate::replica::replicator::{Replicator, ReplicatorOptions};
 use crate::replica::{Partition, ReplicaManager, draining};
+use crate::store::sim::failing_reads;
 use crate::types::time::{Clock, SharedClock};
 use crate::types::{BrokerId, TopicIdPartition, task};
 use faults::LATECOMER;
@@ -142,7 +144,18 @@ struct World {
     topic_id: Uuid,
 }
 
+/// With `CLUSTER_LOG=info`, the brokers' log is printed among the events of a history.
+fn print_log_if_asked() {
+    let Some(level) = std::env::var("CLUSTER_LOG").ok().and_then(|text| text.parse::<tracing::Level>().ok()) else {
+        return;
+    };
+    // Only the first history of a process installs it.
+    let _ =
+        tracing_subscriber::fmt().with_max_level(level).with_test_writer().with_ansi(false).without_time().try_init();
+}
+
 fn note(seen: &Mutex<Seen>, began: Instant, what: String) {
+    tracing::info!("{:>6} ms: {what}", began.elapsed().as_millis());
     let events = &mut seen.lock().events;
     // To repeat one history is to look into it.
     if events.len() == 80 && std::env::var_os("CLUSTER_SEED").is_none() {
@@ -319,6 +332,7 @@ impl World {
 
     /// No process runs yet.
     fn switched_off(seed: u64) -> Self {
+        print_log_if_asked();
         // Each begins some seconds ahead of the one before.
         let clock = |id| Arc::new(JumpingClock(AtomicI64::new(1_700_000_000_000 + 7_000 * i64::from(id))));
         let clocks: BTreeMap<_, _> = BROKERS.into_iter().chain([LATECOMER]).map(|id| (id, clock(id))).collect();
@@ -603,6 +617,7 @@ impl World {
 
     async fn end_faults(&mut self) {
         self.note("all heals".to_owned());
+        failing_reads::switch(false);
         self.quorum.heal();
         self.processes.lock().values().for_each(|process| process.life.go_on());
         for id in self.ids.clone() {

@@ -11,8 +11,8 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{BrokerId as WireBrokerId, FetchRequest};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -28,6 +28,7 @@ use super::replicator::Replicator;
 use super::waiters::OffsetWait;
 use crate::log::LogError;
 use crate::protocol::record_batch::BatchView;
+use crate::types::log_limit::LogLimit;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 /// A leader that is dead does not lead for so long. So one that cannot be reached then has a wrong address.
@@ -356,7 +357,9 @@ impl Session {
                     continue;
                 }
                 let wait = if followed.check == Check::Due { followed.check_pause } else { partition.fetches_after() };
-                if !wait.is_zero() {
+                let last_epoch = if wait.is_zero() { followed.last_epoch() } else { None };
+                let Some(last_epoch) = last_epoch else {
+                    let wait = if wait.is_zero() { options.fetch_backoff.max(FIRST_PAUSE) } else { wait };
                     followed.rests_until = Some(Instant::now() + wait);
                     longest_wait = longest_wait.min(wait);
                     self.resting += 1;
@@ -364,16 +367,9 @@ impl Session {
                         self.forgotten.push(id);
                     }
                     continue;
-                }
-                let log = partition.log();
-                let last_epoch = match log.latest_epoch() {
-                    Ok(latest) => latest.map_or(-1, |latest| latest.epoch),
-                    Err(error) => {
-                        error!(topic = %partition.topic(), partition = id.partition, %error, "cannot follow the leader");
-                        self.forget(&id);
-                        continue;
-                    }
                 };
+
+                let log = partition.log();
                 // Where records are missing, this replica has only what is before.
                 let (end_offset, gap) = (log.end_offset(), partition.gap());
                 let has_until = gap.map_or(end_offset, |gap| gap.max(log.start_offset()).min(end_offset));
@@ -603,6 +599,19 @@ fn first_epoch(records: Option<&Bytes>, data: &PartitionData) -> Option<LeaderEp
 }
 
 impl Followed {
+    /// `None` if the log's index cannot be read now.
+    fn last_epoch(&self) -> Option<LeaderEpoch> {
+        static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
+
+        let (id, latest) = (self.partition.id(), self.partition.log().latest_epoch());
+        if let Err(error) = &latest
+            && LOG_LIMIT.pass(&id).is_some()
+        {
+            error!(topic = %self.partition.topic(), partition = id.partition, %error, "cannot follow the leader; trying again");
+        }
+        latest.ok().map(|latest| latest.map_or(-1, |latest| latest.epoch))
+    }
+
     fn meets_unexplained_gap(&self, data: &PartitionData) -> bool {
         let Some(records) = data.records.as_ref().filter(|records| !records.is_empty()) else { return false };
         let is_taken = data.error_code == 0 && !self.has_gap && self.check == Check::Passed;

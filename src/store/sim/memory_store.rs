@@ -539,18 +539,17 @@ impl LogStore for MemoryStore {
             return None;
         }
         let read = |partition: &Partition| partition.read(request, usize::MAX);
-        self.shared.with_partition(request.local_id, read).ok()?.ok()
+        self.read_partition(request.local_id, read).ok()?.ok()
     }
 
     fn read(&self, request: ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>> {
-        let runs =
-            self.shared.with_partition(request.local_id, |partition| partition.read(&request, request.most_bytes));
+        let runs = self.read_partition(request.local_id, |partition| partition.read(&request, request.most_bytes));
         let runs = self.check_descriptors().and(runs);
         Box::pin(async move { runs.and_then(|runs| runs) })
     }
 
     fn read_remains(&self, local_id: LocalId, base_offset: i64) -> BoxFuture<Result<Bytes, StoreError>> {
-        let remains = self.shared.with_partition(local_id, |partition| partition.remains(base_offset));
+        let remains = self.read_partition(local_id, |partition| partition.remains(base_offset));
         Box::pin(async move { remains })
     }
 
@@ -581,7 +580,7 @@ impl LogStore for MemoryStore {
         from_offset: i64,
         limit: usize,
     ) -> BoxFuture<Result<Vec<RunInfo>, StoreError>> {
-        let found = self.shared.with_partition(local_id, |partition| {
+        let found = self.read_partition(local_id, |partition| {
             partition.runs_from(from_offset).take(limit).map(|run| run.info).collect()
         });
         Box::pin(async move { found })
@@ -593,14 +592,14 @@ impl LogStore for MemoryStore {
         timestamp_ms: i64,
         from_offset: i64,
     ) -> BoxFuture<Result<Option<RunInfo>, StoreError>> {
-        let found = self.shared.with_partition(local_id, |partition| {
+        let found = self.read_partition(local_id, |partition| {
             partition.runs_from(from_offset).map(|run| run.info).find(|info| info.max_timestamp_ms >= timestamp_ms)
         });
         Box::pin(async move { found })
     }
 
     fn max_timestamp(&self, local_id: LocalId) -> BoxFuture<Result<Option<RunInfo>, StoreError>> {
-        let found = self.shared.with_partition(local_id, |partition| {
+        let found = self.read_partition(local_id, |partition| {
             let infos = partition.runs.values().map(|run| run.info);
             infos.reduce(|best, info| if info.max_timestamp_ms > best.max_timestamp_ms { info } else { best })
         });
@@ -608,7 +607,7 @@ impl LogStore for MemoryStore {
     }
 
     fn retained_from(&self, local_id: LocalId, retention: Retention) -> BoxFuture<Result<i64, StoreError>> {
-        let start = self.shared.with_partition(local_id, |partition| {
+        let start = self.read_partition(local_id, |partition| {
             let mut left_bytes = partition.size_bytes();
             let runs = partition.runs.values().map(|run| {
                 left_bytes -= run.info.length_bytes;
@@ -639,7 +638,7 @@ impl LogStore for MemoryStore {
         from_key: &[u8],
         limit: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        self.shared.with_partition(local_id, |partition| {
+        self.read_partition(local_id, |partition| {
             let from = (kind, Bytes::copy_from_slice(from_key));
             let of_kind = partition.state.range(from..).take_while(|((row_kind, _), _)| *row_kind == kind);
             of_kind.take(limit).map(|((_, key), value)| (key.clone(), value.clone())).collect()

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod busy_disk;
 pub mod disk;
+pub mod failing_reads;
 pub mod memory_store;
 mod random;
 #[cfg(test)]

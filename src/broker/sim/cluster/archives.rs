@@ -266,7 +266,7 @@ impl History {
     }
 }
 
-async fn run(seed: u64) {
+pub(super) async fn run(seed: u64) {
     let mut history = History::new(seed).await;
     history.clients.start(&mut history.world.random);
     if history.world.random.once_in(8) {

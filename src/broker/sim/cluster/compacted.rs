@@ -323,7 +323,7 @@ pub(super) async fn set_policy(world: &World, policy: &'static str) {
     }
 }
 
-async fn run(seed: u64) {
+pub(super) async fn run(seed: u64) {
     let mut history = History::new(seed).await;
     for round in 0..ROUNDS {
         let policy = if round > 0 && history.world.random.once_in(5) { "delete" } else { "compact" };

@@ -22,6 +22,7 @@ impl World {
     }
 
     pub async fn fail(&mut self) {
+        failing_reads::switch(true);
         let (id, other) = (self.any(), self.any());
         match self.random.below(28) {
             0..2 => self.kill(id).await,

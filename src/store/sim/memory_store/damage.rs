@@ -4,6 +4,7 @@ use bytes::Bytes;
 use std::collections::{BTreeSet, HashMap};
 
 use super::{MemoryStore, Partition};
+use crate::sim::failing_reads;
 use crate::{LocalId, Replacement, Run, StoreError};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +69,15 @@ impl MemoryStore {
             true => Err(StoreError::Io { file: "memory".into(), what: "too many open files".into() }),
             false => Ok(()),
         }
+    }
+
+    pub(super) fn read_partition<T>(
+        &self,
+        local_id: LocalId,
+        read: impl FnOnce(&Partition) -> T,
+    ) -> Result<T, StoreError> {
+        failing_reads::check()?;
+        self.shared.with_partition(local_id, read)
     }
 
     /// The offsets at which runs begin, in any partition.
