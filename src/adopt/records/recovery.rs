@@ -81,6 +81,8 @@ pub(super) struct Recovery<'a> {
     pub recovery_point: Option<i64>,
     /// Below this offset, a segment may have old messages in its middle. Only a walk through all its headers shows them.
     pub old_formats_end: i64,
+    /// Kafka's checkpoint has no epochs, so those of the batches count. Set `old_formats_end` so that all are read.
+    pub rebuilds_epochs: bool,
 }
 
 impl Recovery<'_> {
@@ -232,11 +234,17 @@ impl Recovery<'_> {
                 {
                     break;
                 }
-                if header.base_offset >= log.producers.replay_from {
+                let is_replayed = header.base_offset >= log.producers.replay_from;
+                if is_replayed || self.rebuilds_epochs {
                     log.epochs.assign(header.leader_epoch, header.base_offset);
+                }
+                if is_replayed {
                     let bytes = if header.attributes.is_control() { walk.bytes(&batch)? } else { &[] };
                     log.producers.follow(header, bytes);
                 }
+            } else if self.rebuilds_epochs {
+                // As in Kafka: an old message must not count as one of the epoch before it.
+                log.epochs = Epochs::default();
             }
             content.add(&mut walk, &batch);
         }

@@ -150,14 +150,14 @@ impl Directory<'_> {
     fn read(&self, folder: &Path, key: &(String, i32)) -> Result<KafkaLog, RecordsError> {
         let read = |name: &str| if_there(&folder.join(name), fs::read).map(Option::unwrap_or_default);
         let epochs = side_files::epochs(&read(EPOCHS)?);
-        let epochs =
-            epochs.ok_or_else(|| damaged(&folder.join(EPOCHS), "is damaged. Remove it; no record needs it"))?;
+        let epochs = epochs
+            .ok_or_else(|| damaged(&folder.join(EPOCHS), "is damaged. Remove it; the batches have the epochs too"))?;
         let (listing, recovery_point) = (&Listing::read(folder)?, self.recovery_points.get(key).copied());
         let first_epoch = epochs.entries().first().filter(|_| self.trusts_epochs);
         let old_formats_end = first_epoch.map_or(i64::MAX, |first| first.start_offset);
-        let mut recovered =
-            Recovery { folder, listing, stopped_cleanly: self.stopped_cleanly, recovery_point, old_formats_end }
-                .run(epochs)?;
+        let (stopped_cleanly, rebuilds_epochs) = (self.stopped_cleanly, epochs.entries().is_empty());
+        let recovery = Recovery { folder, listing, stopped_cleanly, recovery_point, old_formats_end, rebuilds_epochs };
+        let mut recovered = recovery.run(epochs)?;
         let first_offset = listing.segments.first().map_or(0, |first| first.base_offset);
         let start_offset = self.log_starts.get(key).map_or(first_offset, |start| first_offset.max(*start));
         let end_offset = recovered.end_offset().max(start_offset);

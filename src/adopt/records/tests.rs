@@ -426,6 +426,16 @@ fn a_lost_checkpoint_of_epochs_is_not_taken_for_a_truncation() {
 }
 
 #[test]
+fn the_batches_replace_a_missing_checkpoint_of_epochs() {
+    for stopped_cleanly in [true, false] {
+        let mut files = files(stopped_cleanly);
+        files.remove(&format!("t-0/{EPOCHS}"));
+        let log = Volume::with(&files).log().unwrap();
+        assert_eq!(log.recovered.epochs.entries(), [EpochEntry { epoch: EPOCH, start_offset: 0 }]);
+    }
+}
+
+#[test]
 fn kafka_gets_no_batch_whose_leader_epoch_has_risen() {
     let volume = Volume::with(&files(true));
     let store = volume.adopt();

@@ -46,6 +46,8 @@ pub(super) enum Finding {
     ForkedAt(i64),
     /// This machine went back while it led, and took other records from this offset on. None of them is committed.
     WentBack(i64),
+    /// The log has no epochs, and nothing shows that the leader has its uncommitted records from this offset on.
+    UnconfirmedFrom(i64),
     AskAgain,
 }
 
@@ -90,7 +92,7 @@ impl Comparison<'_> {
     async fn find_fork(&self) -> Result<Finding, Stop> {
         let log = self.partition.log();
         let end_offset = log.end_offset();
-        let Some(last_epoch) = log.epoch_at(end_offset - 1)? else { return Ok(Finding::Nothing) };
+        let Some(last_epoch) = log.epoch_at(end_offset - 1)? else { return self.find_fork_without_epochs().await };
 
         let diverging = self.ask(end_offset, last_epoch).await?.diverging_epoch;
         let common_end = match diverging.epoch {
@@ -114,6 +116,22 @@ impl Comparison<'_> {
 
         let lacks_own_records = self.only_leaders_answer && last_epoch == self.leader_epoch && common_end < end_offset;
         Ok(if lacks_own_records { Finding::ForkedAt(common_end) } else { Finding::Nothing })
+    }
+
+    /// Kafka's old message formats have no epochs, so a fetch could not show that the logs diverge. Kafka truncates to the
+    /// high watermark instead, which can remove acknowledged records.
+    async fn find_fork_without_epochs(&self) -> Result<Finding, Stop> {
+        let log = self.partition.log();
+        let end_offset = log.end_offset();
+        let committed = self.partition.high_watermark().max(log.start_offset()).min(end_offset);
+        if self.compare_before(committed).await? == Proof::Different {
+            return self.equal_end(committed).await.map(Finding::ForkedAt);
+        }
+
+        if committed == end_offset || self.compare_before(end_offset).await? == Proof::EqualBelow(end_offset) {
+            return Ok(Finding::Nothing);
+        }
+        Ok(Finding::UnconfirmedFrom(self.equal_end(end_offset).await?.max(committed)))
     }
 
     /// The end of the last batch before the logs differ.

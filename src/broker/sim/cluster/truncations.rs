@@ -1,11 +1,12 @@
-//! Truncations below the high watermark, after several unclean elections.
+//! Unusual truncations: below the high watermark after several unclean elections, and of a log without leader epochs.
 
-use super::divergence::{SETTLED, check, replica, roles, until, write};
+use super::divergence::{SETTLED, begin_write, check, check_all_have, replica, roles, until, write};
 use super::*;
 use crate::cluster::decide::brokers::fence;
 use crate::cluster::decide::elections::elect_unclean;
 use crate::cluster::decide::log_ends::LogEnds;
 use crate::protocol::batch_builder::BatchBuilder;
+use crate::store::{Durability, LogStore, StateKind, StateRow, Write};
 
 /// Afterwards only this broker runs.
 pub(super) async fn elect_alone(world: &mut World, elected: BrokerId) {
@@ -77,4 +78,40 @@ fn a_follower_never_opens_a_transaction_that_only_its_leader_has() {
         world.heal().await;
         assert_eq!(log.producers_in_transaction().expect("rows").len(), 1);
     });
+}
+
+/// As a stopped broker's log of Kafka's old message formats.
+fn remove_epochs(world: &World, id: BrokerId) {
+    let stored = world.stored(id, 0).expect("a replica");
+    let rows = stored.disk.state(stored.local_id, StateKind::LeaderEpoch).expect("rows");
+    let state = rows.into_iter().map(|(key, _)| StateRow { kind: StateKind::LeaderEpoch, key, value: None }).collect();
+
+    let removal = Write::State { local_id: stored.local_id, state };
+    stored.disk.submit(removal, Durability::Synced, Box::new(|_| {})).expect("accepted");
+    stored.disk.settle();
+}
+
+#[test]
+fn a_log_without_epochs_drops_its_failed_writes() {
+    for (failed_count, later_count) in [(2, 5), (30, 2)] {
+        let found = archives::finding_in(1, async {
+            let mut world = World::new(1).await;
+            world.heal().await;
+            write(&world, "key", Some("acknowledged")).await;
+
+            let [old_leader, ..] = roles(&world);
+            world.quorum.isolate(old_leader);
+            (0..failed_count).for_each(|_| drop(begin_write(&world, "key", Some("failed"))));
+            world.kill(old_leader).await;
+            remove_epochs(&world, old_leader);
+            sleep(SETTLED).await;
+            for number in 0..later_count {
+                write(&world, &number.to_string(), Some("later")).await;
+            }
+
+            check_all_have(&mut world, "key", Some("acknowledged")).await;
+            check_all_have(&mut world, "0", Some("later")).await;
+        });
+        assert_eq!(found, None);
+    }
 }

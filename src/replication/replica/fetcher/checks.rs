@@ -9,6 +9,7 @@ use tracing::{debug, error, warn};
 use super::{Followed, MISSED_AFTER, Session};
 use crate::replica::comparison::{Comparison, Finding};
 use crate::replica::leaders::{LeaderConnection, LeaderError};
+use crate::replica::partition::ReplicaError;
 use crate::replica::replicator::Replicator;
 use crate::types::BrokerId;
 
@@ -51,8 +52,11 @@ impl Session {
             let log = partition.log();
             let may_be_of_leader =
                 log.latest_epoch().map_or(true, |last| last.is_some_and(|last| last.epoch == followed.leader_epoch));
-            let may_have_forked =
-                may_be_of_leader || partition.has_own_tail() || (!is_unbroken && partition.has_tail_of_leader());
+            let lacks_epoch = !matches!(log.epoch_at(log.end_offset() - 1), Ok(Some(_)));
+            let may_have_forked = may_be_of_leader
+                || lacks_epoch
+                || partition.has_own_tail()
+                || (!is_unbroken && partition.has_tail_of_leader());
             let has_records = log.start_offset() < log.end_offset();
             let is_due =
                 has_records && (may_have_forked || partition.owes_comparison() || !followed.is_in_isr(replicator));
@@ -183,19 +187,22 @@ impl Followed {
                 Check::LeaderWentBack
             }
             Finding::ForkedAt(offset) | Finding::WentBack(offset) => {
-                match partition.leave_fork(offset, self.leader_epoch, &*replicator.leaders).await {
-                    Ok(()) => Check::Passed,
-                    Err(error) => {
-                        self.failed(&error);
-                        Check::Due
-                    }
-                }
+                self.check_after(partition.leave_fork(offset, self.leader_epoch, &*replicator.leaders).await)
+            }
+            Finding::UnconfirmedFrom(offset) => {
+                self.check_after(partition.remove_unconfirmed(offset, self.leader_epoch, &*replicator.leaders).await)
             }
         };
 
         self.set_check(check);
         self.check_pause = (self.check_pause * 2).min(replicator.options.fetch_backoff).max(NEXT_SLICE);
         Ok(())
+    }
+
+    fn check_after(&self, truncation: Result<(), ReplicaError>) -> Check {
+        let Err(error) = truncation else { return Check::Passed };
+        self.failed(&error);
+        Check::Due
     }
 
     /// A member of the ISR never truncates below its high watermark. No unclean election asks for that, because it leaves

@@ -113,7 +113,7 @@ impl Partition {
         let is_empty = fetch.last_fetched_epoch < 0 && fetch.log_start_offset == fetch.fetch_offset;
         is_empty
             && !self.is_tiered()
-            && fetch.fetch_offset > self.log.start_offset()
+            && fetch.fetch_offset > self.log.start_offset().max(self.start_offset())
             && self.may_start_over(fetch.replica)
     }
 
@@ -459,6 +459,22 @@ impl Partition {
             log.flush().await?;
         }
         Ok(())
+    }
+
+    /// Removes the uncommitted records from `offset` on, because a comparison has not found them on the leader.
+    pub(in crate::replica) async fn remove_unconfirmed(
+        &self,
+        offset: i64,
+        leader_epoch: LeaderEpoch,
+        leaders: &dyn Leaders,
+    ) -> Result<(), ReplicaError> {
+        let leader = LeaderLog {
+            location: Location::Outside,
+            high_watermark: offset,
+            log_start_offset: 0,
+            log_end_offset: offset,
+        };
+        self.remove_diverged(leader, leader_epoch, offset, Some(leaders)).await
     }
 
     fn note_answer(&self, leader: &LeaderLog) {

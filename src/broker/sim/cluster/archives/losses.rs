@@ -1,7 +1,9 @@
 //! Disks lose records: archived ones, all of one machine, and so many that the archive has more than any replica.
 
+use super::super::divergence::{replica, roles, until};
 use super::clients::{batch_of, marker_of};
 use super::*;
+use crate::archive::delete_records;
 use crate::cluster::ConfigResource;
 use crate::cluster::metadata::record::Record;
 use crate::protocol::batch_builder::BatchBuilder;
@@ -70,11 +72,7 @@ impl History {
     /// One machine falls behind, and all others lose their disks, or their newest records in a power failure. The tails
     /// are lost, but the archive wins.
     pub(super) async fn lose_tails(&mut self) {
-        self.decide(|_| {
-            let (key, value) = ("unclean.leader.election.enable".into(), Some("true".into()));
-            Some(Record::ConfigChanged { resource: ConfigResource::topic(TOPIC), key, value })
-        })
-        .await;
+        self.allow_unclean_elections().await;
         self.world.heal().await;
         let mut synced: BTreeMap<_, _> =
             self.world.machines.lock().iter().map(|(id, one)| (*id, one.copy_of_running())).collect();
@@ -111,6 +109,14 @@ impl History {
         self.grow(20).await;
         self.calm_down().await;
         self.check_rest().await;
+    }
+
+    async fn allow_unclean_elections(&mut self) {
+        self.decide(|_| {
+            let (key, value) = ("unclean.leader.election.enable".into(), Some("true".into()));
+            Some(Record::ConfigChanged { resource: ConfigResource::topic(TOPIC), key, value })
+        })
+        .await;
     }
 
     /// The only broker starts again, on these disks.
@@ -215,4 +221,37 @@ async fn lost_markers_are_written_as_the_archive_says() {
         history.check_replicas().await;
         history.world.kill(1).await;
     }
+}
+
+/// The new leader has not committed the records up to the partition's start, so its own log still starts earlier.
+#[tokio::test(start_paused = true)]
+async fn empty_replicas_follow_a_leader_that_has_missed_the_deletion_of_the_whole_archive() {
+    let mut history = History::new(0).await;
+    history.allow_unclean_elections().await;
+    history.clients.start(&mut history.world.random);
+    history.grow(20).await;
+    history.calm_down().await;
+
+    let [survivor, others @ ..] = roles(&history.world);
+    history.world.quorum.isolate(survivor);
+    history.diverge(survivor, 100);
+    history.world.kill(survivor).await;
+    history.clients.start(&mut history.world.random);
+    history.grow(20).await;
+    history.clients.kill();
+
+    let leader = roles(&history.world)[0];
+    let (cluster, partition) = (history.world.quorum.node(leader), replica(&history.world, leader));
+    let start_offset = partition.high_watermark();
+    delete_records(&cluster, &partition, start_offset).await.expect("deleted");
+    until(|| history.archive(0).chain.is_none()).await;
+    drop((cluster, partition));
+
+    for id in others {
+        history.world.kill(id).await;
+        history.empty(id);
+    }
+    history.world.seen.lock().is_unclean = true;
+    history.world.heal().await;
+    assert_eq!(others.map(|id| replica(&history.world, id).start_offset()), [start_offset; 2]);
 }
