@@ -1,12 +1,16 @@
-"""Records without a timestamp expire by the time that the broker has had them."""
+"""Records without a timestamp expire by the time that the broker has had them, and those of a transaction by its marker."""
+
+import time
 
 from confirmed_retention import QUICK, until_cleaned
+from confluent_kafka import Producer
 from losses import create
 from nodes import Cluster, Node, eventually, tool
 from raw_batches import send
 from wire import records
 
 NO_TIMESTAMP = -1
+DAY_MS = 86_400_000
 
 
 def log_start(node: Node) -> int:
@@ -41,3 +45,29 @@ def test_records_without_a_timestamp_expire_also_after_a_restart() -> None:
         node.settings |= {"log.retention.ms": 1, "log.retention.check.interval.ms": 3_600_000}
         cluster.restart(node)
         eventually("they expire", lambda: log_start(node) == 1)
+
+
+def test_a_transaction_of_old_records_lasts_as_long_as_its_marker() -> None:
+    """As in Kafka, where they share a segment. Stream processors keep the event times of a backlog."""
+    with Cluster(voters=1, settings=QUICK) as cluster:
+        [node] = cluster.nodes.values()
+        create(node, "records", "1", "--config", "retention.ms=-1")
+        producer = Producer({"bootstrap.servers": node.bootstrap, "transactional.id": "backlog", "message.max.bytes": 2_000_000})
+        producer.init_transactions(30)
+        producer.begin_transaction()
+        for days in (30, 3, 3, 3):
+            # Each fills a run, so that the marker is in another one.
+            producer.produce("records", bytes(1_048_400), timestamp=int(time.time() * 1000) - days * DAY_MS)
+        producer.commit_transaction(30)
+        eventually("the marker is there", lambda: tool("get-offsets", "--topic", "records", node=node).strip().endswith(":5"))
+
+        def start_after(setting: str) -> int:
+            before = log_start(node)
+            tool("configs", "--alter", "--topic", "records", "--add-config", setting, node=node)
+            eventually(f"{setting} deletes", lambda: log_start(node) > before)
+            return log_start(node)
+
+        assert start_after(f"retention.ms={DAY_MS}") == 1, "only the first one is older than segment.ms"
+        assert start_after("segment.bytes=2500000") == 2
+        assert start_after("retention.bytes=1000000") == 3
+        assert start_after("retention.ms=1") == 5

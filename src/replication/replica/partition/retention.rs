@@ -3,16 +3,22 @@
 //! Kafka ages records without a timestamp by the time of their segment file. Here, the first check that meets one notes
 //! the time and the high watermark. All such records below it expire a retention later.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Partition, ReplicaError};
+use crate::config::TopicConfig;
 use crate::log::LogError;
+use crate::log::read::ReadRange;
 use crate::log::removal::Reason;
+use crate::protocol::record_batch::BatchView;
 use crate::replica::clock_jumps::RetentionTime;
 use crate::replica::rows::{self, UNTIMED_END, UNTIMED_EPOCH, UNTIMED_SEEN_AT};
-use crate::store::Retention;
+use crate::store::{Retention, RunInfo};
 use crate::types::blocking::may_block;
+
+const RUNS_AT_ONCE: usize = 1000;
 
 /// The log had its records below this offset at this time.
 #[derive(Clone, Copy)]
@@ -54,15 +60,65 @@ impl Partition {
         let sighting = may_block(|| self.last_sighting())?.filter(|seen| seen.at_ms <= time.now_ms);
         let expired = sighting.filter(|seen| seen.at_ms < older_than_ms);
         let untimed_end_offset = expired.map_or(0, |seen| seen.end_offset);
-        let moved =
-            self.log.retain(Retention { untimed_end_offset, ..retention }, Reason::Retention, is_unchanged).await?;
+        let end_offset = self.start_of_late_runs(furthest_start, &config).await?;
+        let limits = Retention { untimed_end_offset, end_offset, ..retention };
+        let mut moved = self.log.retain(limits, Reason::Retention, is_unchanged).await?;
+
+        if end_offset < furthest_start && retention.keep_bytes.is_some() {
+            let by_size = Retention { older_than_ms: None, ..retention };
+            moved = self.log.retain(by_size, Reason::Retention, is_unchanged).await?.or(moved);
+        }
 
         let start_offset = self.log.start_offset();
         let is_ageing = expired.is_none() && sighting.is_some_and(|seen| seen.end_offset > start_offset);
-        if start_offset < furthest_start && !is_ageing {
+        if start_offset < end_offset && !is_ageing {
             may_block(|| self.note(Sighting { end_offset: retention.end_offset, at_ms: time.now_ms }))?;
         }
         Ok(moved)
+    }
+
+    /// Kafka ages whole segments, so a transaction of records with old event times lives as long as its marker there.
+    ///
+    /// A run is **late** if it had expired already when the first kept one was written, and could share a segment with it.
+    /// If late runs end in a transaction just before `kept_from`, this returns their start. Otherwise `kept_from`.
+    async fn start_of_late_runs(&self, kept_from: i64, config: &TopicConfig) -> Result<i64, LogError> {
+        let place = self.log.place();
+        let around = place.store.list_runs(place.local_id, kept_from - 1, 2).await?;
+        let [last_expired, first_kept] = around[..] else { return Ok(kept_from) };
+        let is_late = |run: &RunInfo| {
+            let earlier_ms = first_kept.max_timestamp_ms.saturating_sub(run.max_timestamp_ms);
+            run.max_timestamp_ms >= 0 && config.retention_ms < earlier_ms && earlier_ms <= config.segment_ms
+        };
+        if !is_late(&last_expired) || !self.may_end_in_transaction(&last_expired).await {
+            return Ok(kept_from);
+        }
+
+        let mut late: VecDeque<RunInfo> = VecDeque::new();
+        let mut segment_bytes = first_kept.length_bytes;
+        let mut from_offset = self.log.start_offset();
+        while from_offset < kept_from {
+            let runs = place.store.list_runs(place.local_id, from_offset, RUNS_AT_ONCE).await?;
+            from_offset = runs.last().map_or(kept_from, |last| last.last_offset + 1);
+            for run in runs.into_iter().take_while(|run| run.last_offset < kept_from) {
+                late.push_back(run);
+                segment_bytes += run.length_bytes;
+                while (!is_late(&run) || segment_bytes > u64::from(config.segment_bytes.unsigned_abs()))
+                    && let Some(first) = late.pop_front()
+                {
+                    segment_bytes -= first.length_bytes;
+                }
+            }
+        }
+        Ok(late.front().map_or(kept_from, |first| first.base_offset))
+    }
+
+    async fn may_end_in_transaction(&self, run: &RunInfo) -> bool {
+        let (from_offset, end_offset) = (run.last_offset, run.last_offset + 1);
+        let last = ReadRange { from_offset, end_offset, max_bytes: 1, at_least_one: true, most_bytes: usize::MAX };
+        let Ok(records) = self.log.read_once(&last).await else { return true };
+
+        let batch = records.pieces.first().and_then(|piece| BatchView::parse(piece).ok());
+        batch.is_some_and(|batch| batch.header.attributes.is_transactional() && !batch.header.attributes.is_control())
     }
 
     fn last_sighting(&self) -> Result<Option<Sighting>, LogError> {
