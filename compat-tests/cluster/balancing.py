@@ -1,6 +1,7 @@
 """The balancer on real nodes: the switch, pins, its throttle, full disks and log directories."""
 
 import json
+import os
 import re
 import time
 
@@ -116,24 +117,57 @@ def test_balancing_ends_a_removal_after_an_unclean_election() -> None:
         until("the move is complete", has_moved, LIMIT_S)
 
 
+def on_small_disk(node: Node) -> set[str]:
+    described = json.loads(tool("log-dirs", "--describe", node=node).splitlines()[-1])
+    small = next(one for one in described["brokers"][0]["logDirs"] if one["logDir"].endswith("data"))
+    return {one["partition"].removesuffix("-0") for one in small["partitions"] if not one["isFuture"]}
+
+
+@Schedule(seconds=12)
+def test_balancing_does_not_fill_a_log_directory_that_a_person_has_emptied() -> None:
+    with small_disk({}, log_dirs=2) as cluster:
+        node = cluster.nodes[1]
+        small, large = str(node.settings["log.dirs"]).split(",")
+        topics = {"a", "b", "c", "d"}
+
+        def move(names: set[str], log_dir: str) -> None:
+            plan = node.folder / "plan.json"
+            partitions = [{"topic": name, "partition": 0, "replicas": [1], "log_dirs": [log_dir]} for name in names]
+            plan.write_text(json.dumps({"version": 1, "partitions": partitions}))
+            tool("reassign-partitions", "--execute", "--reassignment-json-file", str(plan), node=node)
+
+        for topic in topics:
+            tool("topics", "--create", "--topic", topic, node=node)
+        unpinned = on_small_disk(node)
+        for topic in unpinned:
+            write(node, topic, range(40))
+        move(topics - unpinned, small)
+        eventually("the mark is stored", lambda: on_small_disk(node) == topics and os.path.exists(f"{large}/.vacated"))
+
+        assert node.stop() == 0
+        cluster.restart(node)
+        configure(node, "ottla.balance.enable=true")
+        # The broker looks once a second.
+        time.sleep(4)
+        assert on_small_disk(node) == topics
+
+        move({min(topics - unpinned)}, large)
+        eventually("a replica follows", lambda: not unpinned <= on_small_disk(node))
+
+
 @Schedule(seconds=10)
 def test_balancing_moves_replicas_to_an_emptier_log_directory() -> None:
     with small_disk({}, log_dirs=2) as cluster:
         node = cluster.nodes[1]
         topics = ["a", "b", "c", "d"]
 
-        def on_small_disk() -> set[str]:
-            described = json.loads(tool("log-dirs", "--describe", node=node).splitlines()[-1])
-            small = next(one for one in described["brokers"][0]["logDirs"] if one["logDir"].endswith("data"))
-            return {one["partition"].removesuffix("-0") for one in small["partitions"]}
-
         for topic in topics:
             tool("topics", "--create", "--topic", topic, node=node)
-        before = on_small_disk()
+        before = on_small_disk(node)
         for topic in before:
             write(node, topic, range(40))
 
         configure(node, "ottla.balance.enable=true")
-        eventually("a replica has moved", lambda: on_small_disk() < before)
+        eventually("a replica has moved", lambda: on_small_disk(node) < before)
         for topic in before:
             read_all_and_commit(node, topic, 40)

@@ -21,6 +21,7 @@ mod pool;
 mod space_note;
 mod spread;
 mod survey;
+mod vacated;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,6 +78,7 @@ pub async fn watch(broker: Arc<Host>, survey: Survey, losses: Arc<Losses>) {
     broker.metrics.on_scrape(move |scrape| scraped.collect(scrape));
 
     let mut pools = Pools::find(&broker).await;
+    let mut vacated = vacated::VacatedNotes::resume(&broker).await;
     let mut spreader = spread::Spreader::default();
     let mut budget = Budget {
         deleter: Deleter::new(&broker, survey, Arc::clone(&losses)),
@@ -91,6 +93,7 @@ pub async fn watch(broker: Arc<Host>, survey: Survey, losses: Arc<Losses>) {
         let mut round = Round::default();
         let budget_bytes = u64::try_from(broker.config().disk_budget_bytes).ok();
         pools.note_budget(budget_bytes).await;
+        vacated.update(&broker).await;
 
         budget.measured_at = Instant::now();
         let measured = pools.measure(budget_bytes);

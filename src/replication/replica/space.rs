@@ -4,10 +4,12 @@
 //! Both are stopped before the disk is full. They are checked at each write, because they can be faster than the disk
 //! budget (`node/disk_budget.rs`), which only says here how much space there is.
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use thiserror::Error;
+use tokio::time::Instant;
 
 use super::archiving::Work;
 use super::gathered::Gathered;
@@ -63,6 +65,7 @@ pub struct DirectorySpace {
     others_bytes: AtomicU64,
     copied_bytes: AtomicU64,
     is_nearly_full: AtomicBool,
+    vacated_at: Mutex<Option<Instant>>,
 }
 
 impl DirectorySpace {
@@ -81,6 +84,15 @@ impl DirectorySpace {
     }
 
     /// Counts records that came by a move or while a replica caught up. Nothing is deleted to make room for them.
+    /// When a person last moved a replica away from here, perhaps to retire the disk.
+    pub fn vacated_at(&self) -> Option<Instant> {
+        *self.vacated_at.lock()
+    }
+
+    pub fn set_vacated(&self, is_vacated: bool) {
+        *self.vacated_at.lock() = is_vacated.then(Instant::now);
+    }
+
     pub(super) fn count_copied(&self, bytes: u64) {
         self.copied_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -121,6 +133,7 @@ impl DiskSpace {
             others_bytes: AtomicU64::new(0),
             copied_bytes: AtomicU64::new(0),
             is_nearly_full: AtomicBool::new(false),
+            vacated_at: Mutex::default(),
         };
         let directories = stores.iter().map(directory).map(Arc::new).collect();
         Self { directories, deletion_requests: Gathered::default() }

@@ -25,6 +25,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// A log directory that takes replicas, with the sizes of its file system.
 pub struct Target {
     pub store: Arc<dyn RecordStore>,
+    pub is_vacated: bool,
     pub live_bytes: u64,
     pub allowed_bytes: u64,
     pub capacity_bytes: u64,
@@ -33,6 +34,10 @@ pub struct Target {
 }
 
 impl Target {
+    fn is_emptied(&self) -> bool {
+        self.is_vacated && self.store.live_bytes() == 0
+    }
+
     fn bytes_up_to(&self, percent: u64) -> u64 {
         (self.allowed_bytes / 100 * percent).saturating_sub(self.live_bytes)
     }
@@ -40,7 +45,7 @@ impl Target {
 
 pub enum Relief {
     Moving,
-    /// This directory has room, but not for a whole replica.
+    /// This directory has room, but not for a whole replica. Or a person has emptied it.
     NothingFits {
         log_dir: String,
     },
@@ -75,9 +80,12 @@ impl Balancer {
             .iter()
             .filter(|target| !pool.stores().any(|store| Arc::ptr_eq(store, &target.store)))
             .filter(|target| target.bytes_up_to(ROOM_PERCENT) > 0)
-            .max_by_key(|target| target.bytes_up_to(FILLED_PERCENT));
+            .max_by_key(|target| (!target.is_emptied(), target.bytes_up_to(FILLED_PERCENT)));
         let Some(target) = target else { return Relief::NoRoom };
         let log_dir = kafka_folder::configured(target.store.path()).display().to_string();
+        if target.is_emptied() {
+            return Relief::NothingFits { log_dir };
+        }
 
         self.moved_at.retain(|_, at| at.elapsed() < REST);
         let fitting = 1..=target.bytes_up_to(FILLED_PERCENT);

@@ -191,10 +191,13 @@ impl Pools {
         }
 
         let target = |pool: &Pool| {
-            let store =
-                pool.stores().find(|store| store.health() == Health::Writable && !config.is_cordoned(store.path()))?;
+            let takes_replicas = |one: &&Arc<DirectorySpace>| {
+                one.store.health() == Health::Writable && !config.is_cordoned(one.store.path())
+            };
+            let directory = pool.members.iter().filter(takes_replicas).min_by_key(|one| one.vacated_at())?;
             Some(Target {
-                store: Arc::clone(store),
+                store: Arc::clone(&directory.store),
+                is_vacated: directory.vacated_at().is_some(),
                 live_bytes: pool.live_bytes(),
                 allowed_bytes: pool.allowed_bytes,
                 capacity_bytes: pool.capacity_bytes,

@@ -16,6 +16,8 @@ use crate::types::task::spawn_blocking;
 pub const TAKEN: &str = ".space-taken";
 /// `ottla.disk.budget.bytes`. A start deletes records only as far as somebody has lowered it.
 pub const BUDGET: &str = ".disk-budget";
+/// A person has moved a replica away from this log directory. Its number has no meaning.
+pub const VACATED: &str = ".vacated";
 
 /// What the spare space lends for one on a full disk.
 const ROOM_BYTES: u64 = 64 * 1024;

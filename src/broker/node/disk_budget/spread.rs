@@ -72,7 +72,7 @@ impl Spreader {
                 is_free && !one.drains_to_bucket() && shift.suits(one.log().size_bytes())
             });
 
-            let target = &disks.get(shift.to)?.store;
+            let target = &disks.get(shift.to).filter(|disk| !disk.is_vacated)?.store;
             let directory = broker.replicas.stores().iter().position(|store| Arc::ptr_eq(store, target));
             partitions.into_iter().max_by_key(|one| one.log().size_bytes()).zip(directory)
         })

@@ -74,6 +74,15 @@ async fn place(broker: &Broker, topic: &TopicName, index: i32, dir: &str) -> Res
         broker.replicas.want_directory(TopicIdPartition { topic_id: id, partition: index }, target);
         return Err(ResponseError::ReplicaNotAvailable);
     };
+
+    // Before the move, so that the broker does not fill the space that it leaves.
+    let directories = &broker.replicas.space().directories;
+    if let Some(source) =
+        directories.iter().position(|one| partition.log().is_in(&one.store)).filter(|at| *at != target)
+    {
+        directories[source].set_vacated(true);
+        directories[target].set_vacated(false);
+    }
     broker.replicas.move_to(&partition, target).await.map_err(|error| {
         tracing::warn!(topic = %partition.topic(), partition = index, %dir, %error, "cannot move a replica to this log directory");
         ResponseError::KafkaStorageError
