@@ -223,6 +223,9 @@ impl Proposer {
         if is_new_cluster {
             let contacts = &self.majority.network.contacts;
             let mut records = versions::for_all_members(self.bootstrap.clone(), &self.raft, contacts);
+            if self.inheritance.as_ref().is_some_and(|inheritance| inheritance.has_all_users()) {
+                records.retain(|record| !matches!(record, Record::ScramCredentialChanged { .. }));
+            }
             records.extend(self.inheritance.iter().flat_map(|inheritance| &inheritance.records).cloned());
             batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));
         } else if self.resumed_at == Some(batch.base_offset) {
