@@ -14,7 +14,7 @@ use super::controller::pace::Pace;
 use super::decide::plan::obstacles::name_partitions;
 use super::decide::plan::{self, Facts, Step, Usage, summary};
 use super::decide::restarts::{self, QuorumView};
-use super::decide::{growth, moves, nodes, shrinking, strays};
+use super::decide::{growth, moves, nodes, shrinking, strays, vacated};
 use super::metadata::balance::{NodeMark, StrayCheck};
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
 use super::voter::Voter;
@@ -174,7 +174,7 @@ impl Rounds {
         let image = voter.image();
         voter.observations.lock().note_brokers(&image);
         note_stray_checks(voter).await?;
-        limit_declared_growth(voter).await?;
+        update_time_limits(voter).await?;
 
         let is_removing = image.node_marks().any(|(_, mark)| mark != NodeMark::Removed);
         if image.balancer_moves().next().is_some() {
@@ -332,9 +332,12 @@ async fn note_stray_checks(voter: &Voter) -> Result<(), ClusterError> {
     Ok(())
 }
 
-async fn limit_declared_growth(voter: &Voter) -> Result<(), ClusterError> {
+async fn update_time_limits(voter: &Voter) -> Result<(), ClusterError> {
     let now_ms = voter.contacts().wall_ms();
-    let decide = move |image: &MetadataImage| Decision { records: growth::limit_declared(image, now_ms), reply: () };
+    let decide = move |image: &MetadataImage| Decision {
+        records: [growth::limit_declared(image, now_ms), vacated::update(image, now_ms)].concat(),
+        reply: (),
+    };
     if !decide(&voter.image()).records.is_empty() {
         voter.propose(decide).await?;
     }

@@ -174,8 +174,16 @@ fn follow_factor(image: &MetadataImage, topic: &Topic, wanted: WantedFactor, of_
     let all = |holds: fn(&PartitionState) -> bool| topic.partitions.iter().all(holds);
     let suits = of_cluster < GROWN_MIN_IN_SYNC && all(|state| state.replicas.len() > GROWN_MIN_IN_SYNC);
 
+    // A person who gives some partitions fewer replicas says nothing about the others.
+    let is_short = |state: &PartitionState| state.replicas.len() <= GROWN_MIN_IN_SYNC;
+    let are_short_ones_chosen = || {
+        !topic.partitions.iter().all(is_short)
+            && topic.partitions_by_id().all(|(id, state)| !is_short(state) || image.is_pinned(&id))
+    };
+    let is_outdated = || !suits && (of_cluster >= GROWN_MIN_IN_SYNC || !are_short_ones_chosen());
+
     // With a lower minimum, eligible replicas miss writes. A partition without a leader still needs them.
-    if is_ours && !suits && all(PartitionState::has_leader) {
+    if is_ours && is_outdated() && all(PartitionState::has_leader) {
         return vec![set_min_in_sync(topic, None), Record::EligibleReplicasCleared { topic_id: Some(topic.id) }];
     }
 

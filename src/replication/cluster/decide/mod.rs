@@ -50,6 +50,7 @@ pub mod tails;
 mod tests;
 pub mod tokens;
 pub mod topics;
+pub mod vacated;
 
 use kafka_protocol::error::ResponseError;
 use std::fmt;

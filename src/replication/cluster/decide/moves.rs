@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::Decision;
-use super::plan::{Facts, Plan, Step, is_optional, summary};
+use super::plan::{Facts, Plan, Step, is_optional, may_use_vacated, summary};
 use crate::cluster::metadata::balance::{BalanceChange, Move};
 use crate::cluster::metadata::change::{Conditions, Election, PartitionChange};
 use crate::cluster::metadata::image::MetadataImage;
@@ -83,6 +83,7 @@ fn unchanged<'a>(
 ) -> Option<&'a PartitionState> {
     let is_same = image.is_balancing() == planned_on.is_balancing()
         && image.node_marks().eq(planned_on.node_marks())
+        && image.vacated_brokers().eq(planned_on.vacated_brokers())
         && image.is_pinned(id) == planned_on.is_pinned(id)
         && image.wanted_factor(&id.topic_id) == planned_on.wanted_factor(&id.topic_id)
         && image.partition(id) == planned_on.partition(id);
@@ -182,7 +183,8 @@ pub fn end(image: &MetadataImage, failed_targets: &BTreeSet<BrokerId>) -> Decisi
         let is_wanted = is_removal || (may_run && !image.is_pinned(&id));
 
         if let Some((to, state)) = running.to.zip(state) {
-            let is_useless = !is_wanted || failed_targets.contains(&to) || image.node_mark(to).is_some();
+            let is_barred = image.node_mark(to).is_some() || (image.is_vacated(to) && !may_use_vacated(running.goal));
+            let is_useless = !is_wanted || failed_targets.contains(&to) || is_barred;
             // Without a leader, the partial copy may be all that is left.
             let cancels = is_useless && state.has_leader();
             let awaits_backfill = state.is_shrinking() && running.from.is_some_and(|from| state.isr.contains(&from));

@@ -53,7 +53,7 @@ pub fn change(
         NodesChange::BalanceOn { pin } => switch_on(image, pin, warnings),
         NodesChange::BalanceOff => Ok(vec![switch(false)]),
         NodesChange::Pin { topics } => pins(image, topics, true),
-        NodesChange::Unpin { topics } => pins(image, topics, false),
+        NodesChange::Unpin { topics } => pins(image, topics, false).map(|unpinned| [unpinned, super::vacated::end_all(image, warnings)].concat()),
         NodesChange::Remove { id, .. } | NodesChange::CancelRemoval { id } if !quorum.knows(image, *id) => Err(unknown_node(*id)),
         NodesChange::Remove { id, consent } => remove(image, quorum, &BTreeSet::from([*id]), *consent, warnings),
         NodesChange::CancelRemoval { id } => Ok(vec![BalanceChange::Mark { id: *id, mark: None }.into()]),
@@ -148,6 +148,7 @@ fn switch_on(image: &MetadataImage, pin: &[String], warnings: &mut Vec<String>) 
     if image.balance_switch().is_none() && image.topic_count() > 0 {
         warnings.push("Replicas that were assigned by hand in Kafka, or in a version before 0.3.0, cannot be recognised and may move. Keep them with --pin TOPICS.".to_owned());
     }
+    records.extend(super::vacated::end_all(image, warnings));
     records.push(switch(true));
     Ok(records)
 }

@@ -134,3 +134,8 @@ fn percent_of(bytes: u64, percent: u64) -> u64 {
 pub fn is_optional(goal: Goal) -> bool {
     goal >= Goal::Disks
 }
+
+/// Whether a replica may go to a vacated broker if no other one can take it.
+pub fn may_use_vacated(goal: Goal) -> bool {
+    goal < Goal::Racks
+}

@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError;
 
 use super::partitions::validate_manual_assignment;
 use super::{ApiError, Decision};
-use crate::cluster::metadata::balance::BalanceChange;
+use crate::cluster::metadata::balance::{BalanceChange, WantedFactor};
 use crate::cluster::metadata::change::{Conditions, Election, PartitionChange};
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::{PartitionState, Record, Replicas};
@@ -35,9 +35,15 @@ pub fn alter(
     allowed: &Permissions<'_>,
 ) -> Decision<Vec<Result<(), ApiError>>> {
     let mut records: Vec<Record> = Vec::new();
-    let reply = wanted.iter().map(|wish| alter_one(image, wish, allowed).map(|new| records.extend(new))).collect();
+    let reply: Vec<_> =
+        wanted.iter().map(|wish| alter_one(image, wish, allowed).map(|new| records.extend(new))).collect();
     records.extend(super::rewinds::after_changes(image, &records, |_| false));
     records.extend(super::raised_minimums::follow_reassignments(image, &records));
+
+    let accepted = wanted.iter().zip(&reply).filter(|(_, result)| result.is_ok());
+    let reassigned = accepted
+        .filter_map(|(wish, _)| image.topic(&wish.topic)?.partition(wish.partition).zip(wish.replicas.as_ref()));
+    records.extend(super::vacated::after_reassignments(image, &Vec::from_iter(reassigned)));
     Decision { records, reply }
 }
 
@@ -86,7 +92,13 @@ fn alter_one(image: &MetadataImage, wish: &Reassignment, allowed: &Permissions<'
     let id = TopicIdPartition { topic_id: topic.id, partition: wish.partition };
     let pinned = image.pin(topic.id, id.partition..id.partition + 1).filter(|_| !image.is_pinned(&id));
     let taken_over = image.balancer_move(&id).map(|_| BalanceChange::Move { id, running: None }.into());
-    Ok([changed, pinned, taken_over].into_iter().flatten().collect())
+
+    // Otherwise the balancer would cut new and unpinned partitions back to an earlier choice.
+    let replicas = wish.replicas.as_ref().map_or(0, |target| target.len());
+    let is_exceeded = |wanted: &WantedFactor| *wanted != WantedFactor::Automatic && wanted.replicas() < replicas;
+    let outdated = image.wanted_factor(&topic.id).filter(is_exceeded);
+    let factor_ended = outdated.map(|_| BalanceChange::Factor { topic_id: topic.id, wanted: None }.into());
+    Ok([changed, pinned, taken_over, factor_ended].into_iter().flatten().collect())
 }
 
 fn check_replication_factor(partition: &PartitionState, target: &Replicas) -> Result<(), ApiError> {

@@ -54,6 +54,16 @@ pub struct Hold {
     pub incarnation_id: Option<Uuid>,
 }
 
+/// A person has moved replicas away from a broker, and may retire it (`decide/vacated.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Vacated {
+    /// One of its log directories. The mark outlasts `unregister`, because a broker that runs registers again. But the
+    /// next broker with this id and other disks is a new one.
+    pub log_dir: Option<Uuid>,
+    /// Wall-clock time. The active controller sets it in its next round.
+    pub until_ms: Option<i64>,
+}
+
 /// A change of one replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
@@ -129,6 +139,10 @@ pub enum BalanceChange {
         id: BrokerId,
         check: Option<StrayCheck>,
     },
+    Vacated {
+        id: BrokerId,
+        vacated: Option<Vacated>,
+    },
 }
 
 impl From<BalanceChange> for Record {
@@ -143,6 +157,7 @@ pub(crate) struct Balance {
     marks: OrdMap<BrokerId, NodeMark>,
     stray_checks: OrdMap<BrokerId, StrayCheck>,
     holds: OrdMap<BrokerId, Hold>,
+    vacated: OrdMap<BrokerId, Vacated>,
     pins: OrdSet<TopicIdPartition>,
     factors: OrdMap<Uuid, WantedFactor>,
     moves: OrdMap<TopicIdPartition, Move>,
@@ -170,6 +185,7 @@ impl Balance {
             }
             BalanceChange::StrayCheck { id, check } => set(&mut self.stray_checks, *id, *check),
             BalanceChange::Hold { id, hold } => set(&mut self.holds, *id, *hold),
+            BalanceChange::Vacated { id, vacated } => set(&mut self.vacated, *id, *vacated),
             BalanceChange::Factor { topic_id, wanted } => set(&mut self.factors, *topic_id, *wanted),
             BalanceChange::Move { id, running } => set(&mut self.moves, *id, *running),
             BalanceChange::HasMoved => self.has_moved = true,
@@ -214,6 +230,7 @@ impl Balance {
         let checks =
             self.stray_checks.iter().map(|(id, check)| BalanceChange::StrayCheck { id: *id, check: Some(*check) });
         let holds = self.holds.iter().map(|(id, hold)| BalanceChange::Hold { id: *id, hold: Some(*hold) });
+        let vacated = self.vacated.iter().map(|(id, one)| BalanceChange::Vacated { id: *id, vacated: Some(*one) });
         let pins = self.pins.iter().map(|id| BalanceChange::Pins {
             topic_id: id.topic_id,
             partitions: vec![id.partition],
@@ -228,6 +245,7 @@ impl Balance {
             .chain(self.members.to_changes())
             .chain(checks)
             .chain(holds)
+            .chain(vacated)
             .chain(pins)
             .chain(factors)
             .chain(moves)
@@ -284,6 +302,15 @@ impl MetadataImage {
 
     pub fn holds(&self) -> impl Iterator<Item = (BrokerId, Hold)> {
         self.balance.holds.iter().map(|(id, hold)| (*id, *hold))
+    }
+
+    /// Whether the broker gets no replicas only to spread the load.
+    pub fn is_vacated(&self, id: BrokerId) -> bool {
+        self.balance.vacated.contains_key(&id)
+    }
+
+    pub fn vacated_brokers(&self) -> impl Iterator<Item = (BrokerId, Vacated)> {
+        self.balance.vacated.iter().map(|(id, vacated)| (*id, *vacated))
     }
 
     /// Whether people have chosen the partition's replicas. Then only the removal of a node moves them.

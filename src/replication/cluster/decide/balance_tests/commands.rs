@@ -5,7 +5,7 @@ use crate::cluster::ApiError;
 use crate::cluster::controller::drops::{DropCheck, RefusedDrops};
 use crate::cluster::decide::log_ends::LogEnds;
 use crate::cluster::decide::reassignments::{Permissions, Reassignment, alter};
-use crate::cluster::decide::{elections, restarts};
+use crate::cluster::decide::{elections, restarts, vacated};
 use crate::cluster::metadata::balance::BALANCE_ENABLE;
 
 const NOTHING: Consent = Consent { fewer_replicas: false, lose_records: false };
@@ -478,4 +478,117 @@ fn with_balancing_a_declared_topic_has_no_deadline() {
     let id = model.assign_topic(1, &[1], GB);
     model.apply(&growth::want_replicas(&model.image, "t0", 3).records);
     assert_eq!(model.image.wanted_factor(&id.topic_id), Some(WantedFactor::Chosen(3)));
+}
+
+fn reassign(model: &mut Model, wanted: &[(TopicIdPartition, &[BrokerId])]) {
+    let wish = |(id, replicas): &(TopicIdPartition, &[BrokerId])| Reassignment {
+        topic: model.image.topic_name(&id.topic_id).unwrap().to_string(),
+        partition: id.partition,
+        replicas: Some(Replicas::from_slice(replicas)),
+    };
+    let wishes: Vec<_> = wanted.iter().map(wish).collect();
+    model.apply(&alter(&model.image, &wishes, &Permissions { replication_factor: true, unclean: &|_| false }).records);
+    wanted.iter().for_each(|(id, _)| model.catch_up(*id));
+}
+
+fn register_with_disk(model: &mut Model, id: BrokerId, log_dir: u128) {
+    let state = BrokerState { fenced: false, log_dirs: vec![Uuid::from_u128(log_dir)], ..broker(id) };
+    model.apply(&[Record::BrokerRegistered(state)]);
+}
+
+/// Each partition has one copy, and a person has moved all away from broker 3.
+fn with_emptied_broker() -> Model {
+    let mut model = Model::new(1, 3);
+    register_with_disk(&mut model, 3, 100);
+    let first = model.place_topic(30, 1, GB);
+
+    let ids = (0..30).map(|partition| TopicIdPartition { partition, ..first });
+    let target = |id: TopicIdPartition| (id, if id.partition % 2 == 0 { &[1][..] } else { &[2] });
+    let moved: Vec<_> = ids.filter(|id| model.replicas(*id) == [3]).map(target).collect();
+    reassign(&mut model, &moved);
+    model
+}
+
+fn let_days_pass(model: &mut Model) {
+    for day in 0..3 {
+        model.apply(&vacated::update(&model.image, day * 24 * 3_600_000));
+        model.settle();
+    }
+}
+
+#[test]
+fn a_broker_that_a_person_has_emptied_stays_empty_while_others_can_take_the_replicas() {
+    let mut model = with_emptied_broker();
+    let_days_pass(&mut model);
+    assert!(!model.image.hosts_replicas(3));
+
+    model.apply(&brokers::unregister(&model.image, 3).records);
+    register_with_disk(&mut model, 3, 100);
+    let_days_pass(&mut model);
+    assert!(!model.image.hosts_replicas(3), "it has only registered again");
+
+    for id in [2, 1] {
+        assert_eq!(model.remove(id, NOTHING), "");
+        model.settle();
+        assert_eq!((model.image.hosts_replicas(id), model.image.hosts_replicas(3)), (false, id == 1));
+    }
+}
+
+#[test]
+fn an_emptied_broker_gets_replicas_again_if_a_person_asks_for_that_or_keeps_using_it() {
+    for change in [NodesChange::BalanceOn { pin: Vec::new() }, NodesChange::Unpin { topics: vec!["t0".to_owned()] }] {
+        let mut model = with_emptied_broker();
+        assert!(model.command(change).warnings.concat().contains("the brokers [3]"));
+        model.settle();
+        assert!(model.image.hosts_replicas(3));
+    }
+
+    let mut model = with_emptied_broker();
+    register_with_disk(&mut model, 3, 200);
+    let_days_pass(&mut model);
+    assert!(model.image.hosts_replicas(3), "it has a new disk");
+
+    let mut model = with_emptied_broker();
+    model.assign_topic(1, &[3], GB);
+    assert!(model.settle().iter().all(|step| step.change.to != Some(3)));
+    let_days_pass(&mut model);
+    assert!(model.plan().replica_counts.iter().all(|(_, count)| *count >= 9), "{:?}", model.plan().replica_counts);
+}
+
+#[test]
+fn a_move_to_a_broker_that_a_person_empties_is_cancelled() {
+    let mut model = Model::new(1, 2);
+    model.assign_topic(6, &[1], GB);
+    let last = model.assign_topic(1, &[2], GB);
+    assert!(!model.begin_next().is_empty());
+
+    reassign(&mut model, &[(last, &[1])]);
+    model.settle();
+    assert!(!model.image.hosts_replicas(2));
+}
+
+#[test]
+fn a_reassignment_to_more_replicas_ends_a_chosen_factor() {
+    let mut model = Model::new(1, 3);
+    let id = model.assign_topic(1, &[1], GB);
+    model.command(NodesChange::ReplicationFactor { topic: "t0".to_owned(), replicas: 1 });
+
+    reassign(&mut model, &[(id, &[1, 2, 3])]);
+    model.command(NodesChange::Unpin { topics: vec!["t0".to_owned()] });
+    model.settle();
+    assert_eq!(model.replicas(id).len(), 3);
+}
+
+#[test]
+fn a_grown_topic_keeps_its_minimum_until_a_person_has_shrunk_all_its_partitions() {
+    let mut model = Model::new(1, 3);
+    let first = model.assign_topic(2, &[1, 2, 3], GB);
+    model.let_grow(first.topic_id);
+    model.settle();
+
+    for (partition, minimum) in [(0, 2), (1, 1)] {
+        reassign(&mut model, &[(TopicIdPartition { partition, ..first }, &[1, 2])]);
+        model.settle();
+        assert_eq!(growth::min_in_sync_of(&model.image, model.image.topic("t0").unwrap(), 1), minimum);
+    }
 }

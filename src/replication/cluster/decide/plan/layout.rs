@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
 use super::obstacles::Obstacles;
-use super::{FULL_PERCENT, Facts, Plan, Step, TARGET_PERCENT, is_optional, percent_of};
+use super::{FULL_PERCENT, Facts, Plan, Step, TARGET_PERCENT, is_optional, may_use_vacated, percent_of};
 use crate::cluster::decide::placement::is_cordoned;
 use crate::cluster::metadata::balance::{Move, NodeMark, WantedFactor};
 use crate::cluster::metadata::image::{MetadataImage, Topic};
@@ -51,6 +51,7 @@ pub struct Node {
     /// With both ends of the running moves, and without the planned ones.
     occupied_bytes: u64,
     largest_replica_bytes: Option<u64>,
+    pub is_vacated: bool,
 }
 
 /// A partition.
@@ -130,6 +131,7 @@ fn nodes(image: &MetadataImage, facts: &Facts) -> Vec<Node> {
             fair_bytes: 0,
             occupied_bytes: other_bytes,
             largest_replica_bytes: usage.and_then(|usage| usage.room_bytes),
+            is_vacated: image.is_vacated(id),
         }
     };
     ids.into_iter().map(node).collect()
@@ -271,6 +273,7 @@ impl Layout {
         let percent = if is_optional(goal) { TARGET_PERCENT } else { FULL_PERCENT };
 
         !row.replicas.contains(&to)
+            && (!node.is_vacated || may_use_vacated(goal))
             && node.used_bytes + row.bytes <= percent_of(node.budget_bytes, percent)
             && node.largest_replica_bytes.is_some_and(|largest| row.bytes < largest)
     }

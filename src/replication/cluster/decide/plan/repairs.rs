@@ -110,7 +110,7 @@ fn crowding(layout: &Layout, row: RowIndex, node: NodeIndex, except: Option<Node
 
 fn best_target(layout: &Layout, row: RowIndex, from: Option<NodeIndex>, goal: Goal) -> Option<NodeIndex> {
     let targets = layout.open.iter().copied().filter(|to| layout.can_take(row, *to, goal));
-    targets.min_by_key(|to| crowding(layout, row, *to, from))
+    targets.min_by_key(|to| (layout.node(*to).is_vacated, crowding(layout, row, *to, from)))
 }
 
 fn most_crowded(layout: &Layout, row: RowIndex, is_wanted: impl Fn(Role) -> bool) -> Option<NodeIndex> {
