@@ -78,7 +78,10 @@ fn next_generation(bases: &Bases) -> u64 {
 impl Keeper {
     /// Only for the quorum's leader.
     pub async fn claim(&self) -> Result<ClaimReport, KeeperError> {
-        let report = self.preview_claim().await?;
+        self.claim_as_previewed(self.preview_claim().await?).await
+    }
+
+    pub(super) async fn claim_as_previewed(&self, report: ClaimReport) -> Result<ClaimReport, KeeperError> {
         let _turn = self.turn.lock().await;
         let bases = self.list_bases().await?;
         let generation = next_generation(&bases);

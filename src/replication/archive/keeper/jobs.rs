@@ -67,7 +67,7 @@ impl Answer {
 
 struct Job {
     answer: watch::Receiver<Answer>,
-    asked_at: Instant,
+    asked_at: watch::Sender<Instant>,
     /// Dropping it ends the work.
     _task: JoinSet<()>,
 }
@@ -79,7 +79,7 @@ impl Jobs {
     pub async fn end_abandoned(&self) {
         loop {
             sleep(ABANDONED_AFTER / 4).await;
-            self.0.lock().retain(|_, job| job.asked_at.elapsed() < ABANDONED_AFTER);
+            self.0.lock().retain(|_, job| job.asked_at.borrow().elapsed() < ABANDONED_AFTER);
         }
     }
 
@@ -105,7 +105,7 @@ impl Keeper {
     fn job(self: &Arc<Self>, question: Question) -> Option<watch::Receiver<Answer>> {
         let mut jobs = self.jobs.0.lock();
         if let Some(job) = jobs.get_mut(&question) {
-            job.asked_at = Instant::now();
+            job.asked_at.send_replace(Instant::now());
             return Some(job.answer.clone());
         }
         if jobs.values().filter(|job| job.answer.borrow().is_running()).count() >= MAX_RUNNING {
@@ -113,25 +113,41 @@ impl Keeper {
         }
         if jobs.len() >= MAX_REMEMBERED {
             let done = jobs.iter().filter(|(_, job)| !job.answer.borrow().is_running());
-            let oldest = *done.min_by_key(|(_, job)| job.asked_at)?.0;
+            let oldest = *done.min_by_key(|(_, job)| *job.asked_at.borrow())?.0;
             jobs.remove(&oldest);
         }
         let (sender, answer) = watch::channel(Answer::Running { checked_segments: 0 });
+        let (asked_at, questions) = watch::channel(Instant::now());
         let (keeper, mut task) = (Arc::clone(self), JoinSet::new());
         task.spawn(async move {
-            let answer = keeper.work(question.task, &sender).await;
+            let answer = keeper.work(question.task, &sender, questions).await;
             sender.send_replace(answer.unwrap_or_else(|error| Answer::Failed(error.to_string())));
         });
-        jobs.insert(question, Job { answer: answer.clone(), asked_at: Instant::now(), _task: task });
+        jobs.insert(question, Job { answer: answer.clone(), asked_at, _task: task });
         Some(answer)
     }
 
-    async fn work(&self, task: Task, answer: &watch::Sender<Answer>) -> Result<Answer, KeeperError> {
+    async fn work(
+        &self,
+        task: Task,
+        answer: &watch::Sender<Answer>,
+        mut questions: watch::Receiver<Instant>,
+    ) -> Result<Answer, KeeperError> {
         let progress = |checked_segments| drop(answer.send_replace(Answer::Running { checked_segments }));
         Ok(match task {
             Task::Check { reads_all } => Answer::Checked(self.check(reads_all, progress).await?),
             Task::PreviewClaim => Answer::Claim(self.preview_claim().await?),
-            Task::Claim => Answer::Claim(self.claim().await?),
+            Task::Claim => {
+                let began = Instant::now();
+                let report = self.preview_claim().await?;
+
+                // The person may have pressed Ctrl-C during a long survey. Then no further question comes.
+                let surveyed_at = Instant::now();
+                if surveyed_at - began >= ANSWER_WAIT && questions.wait_for(|at| *at >= surveyed_at).await.is_err() {
+                    return Ok(Answer::Failed("the command has ended".to_owned()));
+                }
+                Answer::Claim(self.claim_as_previewed(report).await?)
+            }
         })
     }
 }

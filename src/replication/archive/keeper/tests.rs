@@ -647,3 +647,22 @@ async fn the_end_of_a_restored_chain_frees_no_later_object() {
     sleep(2 * SWEEP_INTERVAL).await;
     assert_eq!(within(&bucket, SEGMENTS), keys(&[later]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_ends_with_its_command() {
+    let bucket = MemoryBucket::default();
+    let original = Node::new(&bucket).await;
+    original.upload().await;
+    sleep(2 * INTERVAL).await;
+    let second = Node::new(&bucket).await;
+    second.objects.set_faults(Faults { longest_delay_ms: 5000, ..Faults::default() });
+
+    let interrupted = jobs::Question { id: Uuid::from_u128(1), task: jobs::Task::Claim };
+    assert!(matches!(second.keeper.answer(interrupted).await, jobs::Answer::Running { .. }));
+    sleep(SWEEP_INTERVAL).await;
+    assert_ne!(second.image().owner().standing, Standing::Own);
+
+    let awaited = jobs::Question { id: Uuid::from_u128(2), ..interrupted };
+    while matches!(second.keeper.answer(awaited).await, jobs::Answer::Running { .. }) {}
+    assert_eq!(second.image().owner().standing, Standing::Own);
+}
