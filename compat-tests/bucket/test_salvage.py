@@ -6,6 +6,7 @@ import shutil
 from kit import COLD, FIRST_MS, LATEST, LIMIT_S, Site, Topic, first_offset, number_of, ottla, same, says
 from nodes import ROOT, eventually
 from runner import Schedule
+from test_compacted import COMPACTED, compact_once, delete, values_of
 from test_last_copies import spoil_record
 from test_owners import back_up
 from test_page import blocks, typed
@@ -45,7 +46,7 @@ def test_the_records_after_a_backup_outlast_the_claim(store):
         topic.write(range(1050, 1100), topic.producer())
         eventually("their objects are deleted", lambda: later.isdisjoint(topic.segments(store)))
         copies = Topic(site.node.bootstrap, "orders-salvaged").messages()
-        found = [(number_of(one.value()), one.key(), one.timestamp()[1], one.headers()) for one in copies]
+        found = [(number_of(one.value()), one.key(), one.timestamp()[1], one.headers()[-1:]) for one in copies]
         same(found, [(number, b"%d" % (number % 10), FIRST_MS + number, [("ottla.original.offset", b"%d" % number)]) for number in range(100, 200)])
 
 
@@ -136,3 +137,51 @@ def test_a_compacted_topic_is_salvaged_whole_with_its_tombstones(folder):
         says(salvage(site, "--topic", "table", "--to", "saved"), "is compacted", "Copied 11 records")
         *_, last = Topic(site.node.bootstrap, "saved").messages()
         same((last.key(), last.value(), last.headers()[:2]), (b"gone", None, [("why", b"asked"), ("empty", None)]))
+
+
+@Schedule(seconds=12)
+def test_salvage_tells_two_histories_apart(folder):
+    with Site(folder) as site:
+        topic = site.create("orders", COLD)
+        topic.fill_cold(1)
+        back_up(site, site.folder / "backup")
+        topic.write(range(100, 200))
+        topic.until_archived(200)
+
+        # As a copy for staging, which has kept the bucket's URL.
+        restore(site)
+        topic.write(range(9000, 9050), topic.producer())
+        topic.until_archived(150)
+
+        restore(site)
+        says(salvage(site, "--topic", "orders", "--to", "saved", code=1), "50 offsets have two different records", "Copied 150 records")
+        by_epoch = {}
+        for copy in Topic(site.node.bootstrap, "saved").messages():
+            by_epoch.setdefault(int(dict(copy.headers())["ottla.original.leader.epoch"]), []).append(number_of(copy.value()))
+        same([by_epoch[epoch] for epoch in sorted(by_epoch)], [list(range(100, 200)), list(range(9000, 9050))])
+
+
+@Schedule(seconds=12)
+def test_salvage_brings_no_deleted_key_back_from_an_earlier_upload(folder):
+    with Site(folder) as site:
+        topic = site.create("table", COMPACTED)
+        topic.write(range(10))
+        topic.until_archived(10)
+        earlier = {key: folder.get(key) for key in topic.segments(folder)}
+
+        site.alter(topic, "remote.log.copy.disable=true")
+        delete(topic, b"3")
+        eventually("the tombstone is gone", lambda: not values_of(compact_once(topic), b"3"))
+        site.alter(topic, "remote.log.copy.disable=false")
+        eventually("the log is uploaded anew", lambda: earlier.keys().isdisjoint(topic.segments(folder)))
+
+        # A cluster that has not claimed its bucket would have left them there.
+        site.node.settings["ottla.bucket.sweep.interval.ms"] = 3_600_000
+        site.start_again()
+        for key, content in earlier.items():
+            folder.put(key, content)
+
+        says(salvage(site, "--topic", "table", "--to", "saved"), "1 records are left out")
+        same([number for number in Topic(site.node.bootstrap, "saved").read() if number < 10], [0, 1, 2, 4, 5, 6, 7, 8, 9])
+        salvage(site, "--topic", "table", "--all", "--to", "everything")
+        assert 3 in Topic(site.node.bootstrap, "everything").read()

@@ -37,7 +37,7 @@ use crate::metrics::Registry;
 use crate::protocol::batch_error::BatchError;
 use crate::tools::{self, Fault, progress::Progress};
 use crate::types::id::{uuid_from_text, uuid_text};
-use archived::ArchivedPartition;
+use archived::{ArchivedPartition, ArchivedRecord};
 use live::{LivePartition, Presence};
 use target::{Layout, Target};
 
@@ -110,6 +110,9 @@ enum SalvageError {
     Refused(String),
 }
 
+/// Tells the records of two histories apart.
+const LEADER_EPOCH_HEADER: &str = "ottla.original.leader.epoch";
+
 /// The objects of a topic, by partition.
 type Partitions = BTreeMap<i32, Vec<Object>>;
 
@@ -124,6 +127,9 @@ struct Job<'a> {
 struct Tally {
     records: u64,
     below_log_start: u64,
+    compacted_away: u64,
+    /// Offsets for which two different records are taken, unless `--all` asks for that.
+    conflicts: u64,
     /// Objects and blocks that could not be read.
     losses: usize,
 }
@@ -246,7 +252,8 @@ impl Job<'_> {
                 archived.expect_from(live.end_offset());
             }
 
-            while let Some(record) = archived.next().await? {
+            let mut last_taken = None;
+            while let Some(ArchivedRecord { mut record, leader_epoch, is_compacted_away }) = archived.next().await? {
                 progress.show(|| format!("partition {index}, offset {}", record.offset));
                 let presence = match &mut live {
                     Some(live) => live.look_up(&record).await?,
@@ -255,7 +262,13 @@ impl Job<'_> {
                 match presence {
                     Presence::Present => {}
                     Presence::BelowLogStart => tally.below_log_start += 1,
+                    Presence::Missing if is_compacted_away && !self.options.all => tally.compacted_away += 1,
                     Presence::Missing => {
+                        let is_repeated = last_taken.replace(record.offset) == Some(record.offset);
+                        tally.conflicts += u64::from(is_repeated && !self.options.all);
+                        if archived.has_two_histories {
+                            record.headers.push((LEADER_EPOCH_HEADER.into(), Some(leader_epoch.to_string().into())));
+                        }
                         target.map(|target| target.send(index, &record)).transpose()?;
                         tally.records += 1;
                     }
@@ -282,11 +295,22 @@ impl Tally {
                 self.below_log_start
             );
         }
-        if self.losses == 0 {
-            return printed;
+        if self.compacted_away > 0 {
+            eprintln!(
+                "ottla: {} records are left out, because a later upload shows that compaction has removed them. --all takes them too, also those of deleted keys",
+                self.compacted_away
+            );
         }
-        eprintln!("ottla: the bucket lacks records in {} places, which are named above", self.losses);
-        ExitCode::from(FAILED)
+        if self.conflicts > 0 {
+            eprintln!(
+                "ottla: {} offsets have two different records, and both count. A restored or copied cluster has written to this bucket too. The header {LEADER_EPOCH_HEADER} tells them apart: epochs jump after a restore",
+                self.conflicts
+            );
+        }
+        if self.losses > 0 {
+            eprintln!("ottla: the bucket lacks records in {} places, which are named above", self.losses);
+        }
+        if self.losses > 0 || self.conflicts > 0 { ExitCode::from(FAILED) } else { printed }
     }
 }
 

@@ -2,16 +2,21 @@
 //!
 //! Every segment has only committed records, even if the quorum never took it. But segments can overlap. So their blocks
 //! are merged by offset, and equal records count once.
+//!
+//! The objects can be of two histories: a restored cluster or a copy has written other records at the same offsets.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::records::{self, Aborted, Record};
 use crate::bucket::inventory::Object;
 use crate::bucket::segment::{Block, Segment};
 use crate::bucket::{Bucket, BucketError};
-use crate::protocol::record_batch::Batches;
-use crate::types::TopicIdPartition;
+use crate::log::epochs::Epochs;
+use crate::protocol::batch_error::BatchError;
+use crate::protocol::record_batch::{BatchView, Batches};
+use crate::types::{LeaderEpoch, TopicIdPartition};
 
 pub(super) struct ArchivedPartition<'a> {
     bucket: &'a Bucket,
@@ -19,9 +24,25 @@ pub(super) struct ArchivedPartition<'a> {
     unread: Vec<UnreadBlock>,
     /// Where the blocks end that were read.
     end_offset: Option<i64>,
-    records: BTreeSet<Record>,
+    records: BTreeMap<Record, Origin>,
+    /// The blocks that were read and can have later records, each with its segment's number.
+    open_blocks: Vec<(Range<i64>, u64)>,
+    pub has_two_histories: bool,
     /// A sentence for each place whose records are left out.
     pub losses: Vec<String>,
+}
+
+struct Origin {
+    /// The highest one of the segments that have the record.
+    number: u64,
+    leader_epoch: LeaderEpoch,
+}
+
+pub(super) struct ArchivedRecord {
+    pub record: Record,
+    pub leader_epoch: LeaderEpoch,
+    /// A later upload of the same history lacks it. Its tombstone may be gone too.
+    pub is_compacted_away: bool,
 }
 
 struct UnreadBlock {
@@ -34,10 +55,19 @@ struct UnreadBlock {
 impl<'a> ArchivedPartition<'a> {
     /// Reads the footers.
     pub async fn open(bucket: &'a Bucket, objects: &[Object]) -> Result<Self, BucketError> {
-        let mut this =
-            Self { bucket, unread: Vec::new(), end_offset: None, records: BTreeSet::new(), losses: Vec::new() };
+        let mut this = Self {
+            bucket,
+            unread: Vec::new(),
+            end_offset: None,
+            records: BTreeMap::new(),
+            open_blocks: Vec::new(),
+            has_two_histories: false,
+            losses: Vec::new(),
+        };
+        let mut histories = Vec::new();
         for object in objects {
             let Some((segment, footer)) = this.note_loss(bucket.describe(*object).await)? else { continue };
+            histories.push((segment.offsets(), Epochs::from_starts(&footer.epochs)));
             for block in footer.blocks {
                 let begun = footer.aborted.iter().filter(|one| one.first_offset < block.end_offset);
                 let touching = begun.filter(|one| one.last_offset >= block.base_offset);
@@ -46,6 +76,7 @@ impl<'a> ArchivedPartition<'a> {
             }
         }
 
+        this.has_two_histories = disagree(&histories);
         this.unread.sort_by_key(|unread| Reverse(unread.block.base_offset));
         Ok(this)
     }
@@ -56,14 +87,23 @@ impl<'a> ArchivedPartition<'a> {
     }
 
     /// The records, in the order of their offsets.
-    pub async fn next(&mut self) -> Result<Option<Record>, BucketError> {
+    pub async fn next(&mut self) -> Result<Option<ArchivedRecord>, BucketError> {
         loop {
-            let first_offset = self.records.first().map_or(i64::MAX, |record| record.offset);
+            let first_offset = self.records.keys().next().map_or(i64::MAX, |record| record.offset);
             match self.unread.pop_if(|unread| unread.block.base_offset <= first_offset) {
                 Some(unread) => self.read(unread).await?,
-                None => return Ok(self.records.pop_first()),
+                None => return Ok(self.pop()),
             }
         }
+    }
+
+    fn pop(&mut self) -> Option<ArchivedRecord> {
+        let (record, Origin { number, leader_epoch }) = self.records.pop_first()?;
+        self.open_blocks.retain(|(offsets, _)| record.offset < offsets.end);
+
+        let mut covering = self.open_blocks.iter().filter(|(offsets, _)| offsets.contains(&record.offset));
+        let is_compacted_away = !self.has_two_histories && covering.any(|(_, later)| *later > number);
+        Some(ArchivedRecord { record, leader_epoch, is_compacted_away })
     }
 
     async fn read(&mut self, unread: UnreadBlock) -> Result<(), BucketError> {
@@ -75,16 +115,36 @@ impl<'a> ArchivedPartition<'a> {
 
         let downloaded = self.bucket.block(id, &segment, &block).await;
         let Some(batches) = self.note_loss(downloaded)? else { return Ok(()) };
-        let mut records = BTreeSet::new();
+        let earlier_losses = self.losses.len();
         for batch in Batches::new(&batches) {
-            if let Err(error) = batch.and_then(|batch| records::add_committed(&mut records, &batch, &mut aborted)) {
+            if let Err(error) = batch.and_then(|batch| self.add(&batch, &segment, &block, &mut aborted)) {
                 self.losses.push(format!("cannot read a batch of {}: {error}", segment.key(id)));
             }
         }
 
-        // The log start can lie within the first batch.
-        self.records.extend(records.into_iter().filter(|record| record.offset >= block.base_offset));
+        if self.losses.len() == earlier_losses {
+            self.open_blocks.push((block.base_offset..block.end_offset, segment.number));
+        }
         Ok(())
+    }
+
+    fn add(
+        &mut self,
+        batch: &BatchView<'_>,
+        segment: &Segment,
+        block: &Block,
+        aborted: &mut Aborted,
+    ) -> Result<(), BatchError> {
+        let mut records = BTreeSet::new();
+        let added = records::add_committed(&mut records, batch, aborted);
+
+        // The log start can lie within the first batch.
+        for record in records.into_iter().filter(|record| record.offset >= block.base_offset) {
+            let origin = Origin { number: segment.number, leader_epoch: batch.header.leader_epoch };
+            let known = self.records.entry(record).or_insert(origin);
+            known.number = known.number.max(segment.number);
+        }
+        added
     }
 
     /// A lost object must not keep people from the others.
@@ -97,4 +157,10 @@ impl<'a> ArchivedPartition<'a> {
             other => other.map(Some),
         }
     }
+}
+
+/// Whether two segments have different leader epochs at one offset. A footer knows the epochs before its segment too.
+fn disagree(histories: &[(Range<i64>, Epochs)]) -> bool {
+    let Some((_, longest)) = histories.iter().max_by_key(|(offsets, _)| offsets.end) else { return false };
+    histories.iter().any(|(offsets, epochs)| longest.first_difference(epochs, offsets.clone()).is_some())
 }
