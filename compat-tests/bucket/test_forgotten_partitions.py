@@ -2,7 +2,7 @@
 
 import re
 
-from kit import COLD, Site, Topic, number_of, same, says
+from kit import COLD, Site, Topic, number_of, same, says, why
 from nodes import eventually
 from runner import Schedule
 from stores import FolderStore
@@ -32,3 +32,26 @@ def test_a_claim_names_forgotten_partitions_and_how_to_keep_them(folder: FolderS
         eventually("the claim deletes the objects", lambda: not folder.sizes(f"{topic.folder}2/"))
         saved = Topic(site.node.bootstrap, "saved").messages(partitions=3)
         same(sorted(number_of(message.value() or b"") for message in saved), [number for number in range(30) if number % 3])
+
+
+@Schedule(seconds=12)
+def test_why_names_the_setting_that_a_restore_of_the_controller_has_forgotten(folder: FolderStore) -> None:
+    with Site(folder, outside=1) as site:
+        topic = site.create("orders", COLD | {"remote.storage.enable": "false"}, replicas="2")
+        back_up(site, site.folder / "backup")
+        site.alter(topic, "remote.storage.enable=true")
+        numbers = topic.fill_cold(2)
+
+        restore(site)
+        eventually("the broker asks for it", lambda: "set remote.storage.enable=true" in why(site.nodes[2]))
+        site.alter(topic, "remote.storage.enable=true")
+        site.bucket("claim", "--yes")
+        topic.until_archived(len(numbers))
+        topic.check(numbers)
+
+
+def test_a_node_warns_of_a_bucket_that_its_backup_would_lack(folder: FolderStore) -> None:
+    with Site(folder) as site:
+        assert "inside a log directory" not in site.node.log
+        site.start_again({"ottla.bucket.url": (site.node.folder / "data" / "bucket").as_uri()})
+        says(site.node.log, "the bucket is inside a log directory")

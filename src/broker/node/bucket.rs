@@ -1,5 +1,6 @@
 //! Opens the bucket, and tries it at the start.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -23,8 +24,18 @@ pub(super) fn open(status: &Status) -> Result<(), NodeError> {
     if let Some(url) = &status.config.bucket_url {
         let cloud = Cloud::open(url, &status.config, &status.metrics).map_err(NodeError::Bucket)?;
         status.cloud.get_or_init(|| Arc::new(cloud));
+        warn_if_in_log_dir(url, &status.config);
     }
     Ok(())
+}
+
+/// No refusal, because 0.2.0 runs with such a folder.
+fn warn_if_in_log_dir(url: &str, config: &BrokerConfig) {
+    let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let Some(folder) = url.strip_prefix("file://").map(|folder| real(Path::new(folder))) else { return };
+    if let Some(log_dir) = config.log_dirs().into_iter().find(|log_dir| folder.starts_with(real(log_dir))) {
+        warn!(url, log_dir = %log_dir.display(), "the bucket is inside a log directory. A backup leaves it out, and a restore replaces it. Stop the nodes, move that folder elsewhere, and change ottla.bucket.url");
+    }
 }
 
 /// Fails as the first start with this bucket would, but creates no folder.
@@ -32,7 +43,7 @@ pub(super) async fn rehearse(config: &BrokerConfig) -> Result<(), NodeError> {
     let Some(url) = &config.bucket_url else { return Ok(()) };
     let cloud = Cloud::open(url, config, &Registry::new()).map_err(NodeError::Bucket)?;
     if let Some(folder) = url.strip_prefix("file://") {
-        let writable = super::rehearsal::check_writable(std::path::Path::new(folder));
+        let writable = super::rehearsal::check_writable(Path::new(folder));
         return writable.map_err(|error| NodeError::Bucket(format!("cannot write to ottla.bucket.url {url}: {error}")));
     }
 

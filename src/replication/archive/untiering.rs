@@ -3,6 +3,7 @@
 //! Replicas have different local starts. So each one first brings back the records that stay: all of a compacted
 //! topic, and otherwise those that any in-sync replica has. The leader gives the archive up when all replicas have them.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -180,7 +181,7 @@ async fn backfill(archiver: &Archiver, partition: &Partition, start_offset: i64)
             Found::Records(chunk) => backfill.append(&chunk.batches, &chunk.aborted).await?,
             Found::NothingBelow(next) => {
                 partition.suspect(backfill.missing().start);
-                return Err(ArchiveError::NoCopy(backfill.missing().start..next));
+                return Err(no_copy(partition, backfill.missing().start..next));
             }
         }
     }
@@ -192,6 +193,18 @@ async fn backfill(archiver: &Archiver, partition: &Partition, start_offset: i64)
     finished?;
     info!(topic = %partition.topic(), partition = log.id().partition, ?offsets, "brought records back to the disk");
     Ok(())
+}
+
+/// Without tiered storage, nobody has looked for objects that the metadata have forgotten.
+fn no_copy(partition: &Partition, offsets: Range<i64>) -> ArchiveError {
+    if partition.config().remote != RemoteStorage::Off {
+        return ArchiveError::NoCopy(offsets);
+    }
+    ArchiveError::Waits(format!(
+        "no replica that answers has offsets {} to {}, but the bucket may have them, for example after a restore of the controllers. Do not delete them: set remote.storage.enable=true for the topic, which brings them back",
+        offsets.start,
+        offsets.end - 1
+    ))
 }
 
 fn check_room(archiver: &Archiver, partition: &Partition, start_offset: i64) -> Result<(), ArchiveError> {
