@@ -136,6 +136,16 @@ def test_a_taken_registry_port_does_not_stop_the_start(authority, tmp_path):
             assert (broker.ask("PLAINTEXT", "GET /").status, broker.ask("PLAINTEXT").status) == (200, 404)
 
 
+def test_an_address_without_connections_gets_none_at_the_registrys_port(authority, tmp_path):
+    settings = {"max.connections.per.ip": "0", "max.connections.per.ip.overrides": "127.0.0.1:100"}
+    for broker in HttpBroker(tmp_path, authority, settings).serving():
+        assert broker.ask("REGISTRY", "GET /subjects").status == 401
+        barred = http.client.HTTPConnection("127.0.0.1", broker.ports["REGISTRY"], timeout=60, source_address=("127.0.0.6", 0))
+        with pytest.raises(ConnectionError):
+            barred.request("GET", "/subjects")
+            barred.getresponse()
+
+
 def test_without_console_and_registry_a_listener_speaks_no_http(authority, tmp_path):
     for broker in HttpBroker(tmp_path, authority, {"ottla.registry.enable": "false", "ottla.console": "off"}).serving():
         for port in ("PLAINTEXT", "REGISTRY"):

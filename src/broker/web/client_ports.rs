@@ -98,6 +98,7 @@ impl ClientPorts {
             match accepted {
                 // The last file descriptors are for the store and for other nodes.
                 Ok((stream, _)) if OpenTo::of(&stream) != OpenTo::Clients => {}
+                Ok((_, address)) if self.status.bars(address.ip()) => {}
                 Ok((stream, address)) => {
                     let seat = self.seats.enter_at_once(MAX_CONNECTIONS);
                     connections.spawn(Arc::clone(&self).registry_connection(stream, address, tls.clone(), seat));

@@ -148,10 +148,15 @@ impl ConnectionLimits {
             .collect()
     }
 
+    /// Whether the address may have no connection at all. People keep clients out that way.
+    pub fn bars(&self, ip: IpAddr) -> bool {
+        self.state.lock().max_of(ip) == 0
+    }
+
     /// Returns the limit as an error if the address already has its maximum number of connections.
     pub fn admit(&self, slot: ConnectionSlot, ip: IpAddr) -> Result<Admission, usize> {
         let mut state = self.state.lock();
-        let max = state.quotas.max_per_ip_overrides.get(&ip).copied().unwrap_or(state.quotas.max_per_ip);
+        let max = state.max_of(ip);
         let count = state.per_ip.get(&ip).copied().unwrap_or(0);
         if count >= max {
             // Dropping `slot` needs the lock.
@@ -164,6 +169,10 @@ impl ConnectionLimits {
 }
 
 impl State {
+    fn max_of(&self, ip: IpAddr) -> usize {
+        self.quotas.max_per_ip_overrides.get(&ip).copied().unwrap_or(self.quotas.max_per_ip)
+    }
+
     /// Clients cannot block the inter-broker listener (KIP-402).
     fn is_protected(&self, listener: &str) -> bool {
         self.quotas.protected.as_deref() == Some(listener)

@@ -232,7 +232,7 @@ impl Drop for RunningServer {
 }
 
 fn bind(endpoint: &Endpoint, settings: &NetSettings) -> Result<BoundListener, NetError> {
-    let addresses = addresses(endpoint)?;
+    let addresses = addresses(endpoint, settings)?;
     let mut last = None;
     for address in addresses {
         match listen(address, settings) {
@@ -276,11 +276,12 @@ fn bind(endpoint: &Endpoint, settings: &NetSettings) -> Result<BoundListener, Ne
 
 /// The addresses to try, in order. Without a host, this is every address: IPv6 and IPv4 on one socket if the machine
 /// has IPv6.
-fn addresses(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, NetError> {
+fn addresses(endpoint: &Endpoint, settings: &NetSettings) -> Result<Vec<SocketAddr>, NetError> {
     let port = endpoint.bind.port;
     let Some(host) = &endpoint.bind.host else {
         let any: [IpAddr; 2] = [Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()];
-        return Ok(any.map(|ip| SocketAddr::new(ip, port)).to_vec());
+        let wanted = any.into_iter().filter(|ip| ip.is_ipv4() || !settings.is_ipv4_only);
+        return Ok(wanted.map(|ip| SocketAddr::new(ip, port)).collect());
     };
     let mut found: Vec<_> = (host.as_str(), port)
         .to_socket_addrs()

@@ -99,6 +99,12 @@ impl Status {
         self.clients.get()
     }
 
+    /// Whether the listeners for clients take no connection from this address.
+    pub fn bars(&self, ip: std::net::IpAddr) -> bool {
+        let [of_brokers, _] = &self.limits;
+        of_brokers.bars(ip.to_canonical())
+    }
+
     /// Why the clients of this node wait.
     pub async fn why(self: &Arc<Self>, asked: WhyAsked) -> Result<WhyReport, ReportFailed> {
         self.report(move |status| match status.progress.broker() {
