@@ -115,7 +115,6 @@ const GONE: &[&str] = &[
     "broker.id.generation.enable",
     "control.plane.listener.name",
     "enable.zookeeper.secure.acl",
-    "host.name",
     "inter.broker.protocol.version",
     "log.message.format.version",
     "port",
@@ -214,7 +213,7 @@ impl Settings {
             self.set_cluster_id(id);
         }
         if matches!(image, ContainerImage::Wurstmeister) {
-            listeners::of_hosts_and_ports(&mut reading)?;
+            listeners::of_hosts_and_ports(&mut reading, |key| self.contains(key))?;
         }
         let zookeeper = reading.get("KAFKA_CFG_ZOOKEEPER_CONNECT").or_else(|| reading.get("KAFKA_ZOOKEEPER_CONNECT"));
         self.zookeeper_variable = zookeeper.map(str::to_owned);

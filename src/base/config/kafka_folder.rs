@@ -170,7 +170,7 @@ pub const TIMESTAMP_DIFFERENCE: &str = "log.message.timestamp.difference.max.ms"
 
 /// Kafka 4 has removed these keys, but they count where Ottla replaces an older Kafka.
 pub(super) fn is_old_key_in_use(name: &str) -> bool {
-    name == TIMESTAMP_DIFFERENCE || is_for_zookeeper(name)
+    [TIMESTAMP_DIFFERENCE, "authorizer.zookeeper.url", "host.name"].contains(&name) || is_for_zookeeper(name)
 }
 
 fn is_for_zookeeper(name: &str) -> bool {

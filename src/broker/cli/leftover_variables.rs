@@ -1,5 +1,5 @@
 //! Under Bitnami's rules, Ottla reads both `KAFKA_CFG_X` and `KAFKA_X`. Each real image ignores one of the two, so compose
-//! files carry old values in it. Such a value must not delete records when Ottla adopts them.
+//! files carry old values in it. Such a value must not delete records, or let more clients in, when Ottla adopts them.
 
 use std::path::Path;
 
@@ -17,13 +17,14 @@ const OF_RETENTION: [&str; 9] = [
     "OFFSETS_RETENTION_MINUTES",
     "UNCLEAN_LEADER_ELECTION_ENABLE",
 ];
+const OF_ACCESS: [&str; 2] = ["ALLOW_EVERYONE_IF_NO_ACL_FOUND", "SUPER_USERS"];
 /// Bitnami reads these in both spellings.
 const ALIASES: [&str; 2] = ["LOG_RETENTION_HOURS", "LOG_RETENTION_BYTES"];
 
 const PLAIN: &str = "KAFKA_";
 const BITNAMI: &str = "KAFKA_CFG_";
 
-/// Refuses the first start on Kafka's records if a variable that Kafka has ignored would keep less.
+/// Refuses the first start on Kafka's records if a variable that Kafka has ignored would keep less, or allow more.
 pub(super) fn check(
     settings: &Settings,
     file: Option<&Path>,
@@ -54,7 +55,7 @@ fn check_against(
     let (ignored_prefix, read_prefix) = if was_bitnami { (PLAIN, BITNAMI) } else { (BITNAMI, PLAIN) };
     let was_ignored = |variable: &str| {
         let name = variable.strip_prefix(ignored_prefix).unwrap_or_default();
-        OF_RETENTION.contains(&name) && !(was_bitnami && ALIASES.contains(&name))
+        (OF_RETENTION.contains(&name) || OF_ACCESS.contains(&name)) && !(was_bitnami && ALIASES.contains(&name))
     };
     let in_force = settings.entries().filter_map(|(_, _, origin)| match origin {
         Origin::Environment(variable) if was_ignored(&variable) => Some(variable),
@@ -68,11 +69,15 @@ fn check_against(
     let mut of_kafka = Settings::default();
     file.map_or(Ok(()), |path| of_kafka.load_file(path))?;
     of_kafka.load_environment(variables.iter().filter(|(variable, _)| !was_ignored(variable)).cloned())?;
-    if !keeps_less(&retention_of(settings)?, &retention_of(&of_kafka)?) {
+    let harm = if keeps_less(&retention_of(settings)?, &retention_of(&of_kafka)?) {
+        "keep less"
+    } else if allows_more(settings, &of_kafka) {
+        "allow more"
+    } else {
         return Ok(());
-    }
+    };
     Err(ConfigError::Relation(format!(
-        "the image that has written these records ignores {}, but Ottla would keep less because of that. Remove the variable, or let its name begin with {read_prefix} if you mean it",
+        "the image that has written these records ignores {}, but Ottla would {harm} because of that. Remove the variable, or let its name begin with {read_prefix} if you mean it",
         leftovers.join(" and ")
     )))
 }
@@ -86,6 +91,16 @@ fn retention_of(settings: &Settings) -> Result<BrokerConfig, ConfigError> {
         }
     }
     BrokerConfig::new(only)
+}
+
+fn allows_more(one: &Settings, other: &Settings) -> bool {
+    let text = |settings: &Settings, key: &str| settings.get(key).unwrap_or_default().trim().to_owned();
+    let allows_all = |settings| text(settings, "allow.everyone.if.no.acl.found").eq_ignore_ascii_case("true");
+    let others = text(other, "super.users");
+    let is_new = |user: &str| !user.trim().is_empty() && others.split(';').all(|known| known.trim() != user.trim());
+
+    let had_authorizer = !text(other, "authorizer.class.name").is_empty();
+    had_authorizer && ((allows_all(one) && !allows_all(other)) || text(one, "super.users").split(';').any(is_new))
 }
 
 fn keeps_less(one: &BrokerConfig, other: &BrokerConfig) -> bool {
@@ -113,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_variable_that_was_ignored_and_keeps_less_is_refused() {
+    fn only_a_variable_that_was_ignored_and_keeps_less_or_allows_more_is_refused() {
         for (was_bitnami, given, is_refused) in [
             (true, "KAFKA_CFG_LOG_RETENTION_HOURS=-1 KAFKA_LOG_RETENTION_MS=3600000", true),
             (true, "KAFKA_LOG_CLEANUP_POLICY=compact", true),
@@ -123,6 +138,10 @@ mod tests {
             (true, "KAFKA_CFG_LOG_RETENTION_MS=5 KAFKA_LOG_RETENTION_MS=5", false),
             (false, "KAFKA_CFG_LOG_RETENTION_HOURS=1", true),
             (false, "KAFKA_LOG_RETENTION_MS=5", false),
+            (true, "KAFKA_CFG_AUTHORIZER_CLASS_NAME=a KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true", true),
+            (true, "KAFKA_CFG_AUTHORIZER_CLASS_NAME=a KAFKA_SUPER_USERS=User:ANONYMOUS", true),
+            (true, "KAFKA_CFG_AUTHORIZER_CLASS_NAME=a KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=false", false),
+            (true, "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true", false),
         ] {
             let (settings, variables) = read(given);
             assert_eq!(check_against(was_bitnami, &settings, None, &variables).is_err(), is_refused, "{given}");

@@ -132,6 +132,16 @@ fn bitnamis_file() {
 }
 
 #[test]
+fn wurstmeisters_host_name_replaces_no_listeners_of_a_mounted_file() {
+    let of_file = "PLAINTEXT://127.0.0.1:9092,SASL_PLAINTEXT://:9093";
+    let mut settings = Settings::default();
+    settings.set("listeners", of_file, Origin::Override);
+
+    settings.load_environment([("KAFKA_ADVERTISED_HOST_NAME".to_owned(), "localhost".to_owned())]).unwrap();
+    assert_eq!(settings.get("listeners"), Some(of_file));
+}
+
+#[test]
 fn wurstmeisters_file() {
     let by_host = config(&[
         ("KAFKA_ADVERTISED_HOST_NAME", "192.168.99.100"),
