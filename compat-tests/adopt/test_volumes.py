@@ -174,8 +174,43 @@ def test_without_zookeeper_nothing_is_deleted(tmp_path: pathlib.Path) -> None:
         with site.ottla() as [broker]:
             assert "unlimited retention" in broker.log()
             assert "retention.ms=-1" in tool(site, "topics", "--describe", "--topic", "plain")
-            assert "cleanup.policy=compact" in tool(site, "topics", "--describe", "--topic", "compacted")
+            compacted = tool(site, "topics", "--describe", "--topic", "compacted")
+            assert "cleanup.policy=compact" in compacted and f"min.compaction.lag.ms={2**63 - 1}" in compacted
             assert content.observe(site.bootstrap) == site.expected["content"]
+
+
+def test_keys_of_old_kafkas_open_nothing(tmp_path: pathlib.Path) -> None:
+    with Site.stored("2.8", tmp_path) as site:
+        node = site.node
+        from_files = dict(node.changes)
+        node.changes = from_files | {"authorizer.zookeeper.url": "127.0.0.1:1/acls", "allow.everyone.if.no.acl.found": "true"}
+        assert "Kafka keeps its ACLs at 127.0.0.1:1/acls" in refusal(site)
+        node.changes["allow.everyone.if.no.acl.found"] = "false"
+        node.adopt("--check")
+
+        node.changes = from_files | {"listeners": None, "advertised.listeners": None, "host.name": "127.0.0.1", "port": str(node.port)}
+        assert f"Set listeners=PLAINTEXT://127.0.0.1:{node.port}" in node.adopt("--check", code=1)
+
+        node.changes = from_files | {"confluent.tier.enable": "true"}
+        assert "tiered storage" in refusal(site)
+
+
+def test_a_first_user_that_kafka_has_deleted_stays_deleted(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"OTTLA_IMAGE": "bitnami", "KAFKA_CLIENT_USERS": "gone", "KAFKA_CLIENT_PASSWORDS": "old"}.items():
+        monkeypatch.setenv(name, value)
+    with Site.stored("4.3", tmp_path) as site, site.ottla():
+        users = tool(site, "configs", "--describe", "--entity-type", "users")
+        assert "'alice'" in users and "'gone'" not in users
+
+
+def test_javas_option_for_ipv4_keeps_ipv6_closed(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("KAFKA_OPTS", "-Djava.net.preferIPv4Stack=true")
+    with Site.stored("4.3", tmp_path) as site:
+        node = site.node
+        node.changes["listeners"] = node.settings()["listeners"].replace(node.bootstrap, f":{node.port}")
+        with site.ottla() as [broker]:
+            broker.wait_for("it is ready", lambda: " ready " in broker.log())
+            assert f'"PLAINTEXT": 0.0.0.0:{node.port}' in broker.log()
 
 
 @pytest.mark.parametrize(("choice", "last"), [("kafka", "second life"), ("ottla", "by Ottla")])

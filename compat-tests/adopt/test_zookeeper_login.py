@@ -219,3 +219,33 @@ def test_the_entry_of_another_certificate_directs_no_broker(tmp_path: pathlib.Pa
         other.changes["zookeeper.ssl.keystore.location"] = str(store)
         serving(other)
         objects(own, "the same user or certificate subject")
+
+
+def test_a_node_with_a_named_quorum_waits_while_other_kafkas_run(tmp_path: pathlib.Path) -> None:
+    create, delete = 1, 2
+    with Site.stored("2.8", tmp_path) as site:
+        other_kafka = site.zookeeper_connect.lstrip("0123456789.:") + "/brokers/ids/7"
+        site.node.changes = {**site.node.quorum(), "broker.id": "1001", "controller.quorum.voters": f"1001@127.0.0.1:{site.node.controller_port}"}
+        site.start_zookeeper()
+        # This also waits until ZooKeeper answers.
+        site.node.adopt("--check")
+        open_to_all = struct.pack(">ii", 1, 31) + sized(b"world") + sized(b"anyone")
+        ask(site, create, other_kafka, sized(b"{}") + open_to_all + struct.pack(">i", 0))
+        site.node.adopt("--check")
+
+        broker = site.node.spawn_ottla()
+        broker.wait_for("it waits", lambda: "Apache Kafka still run: 7" in broker.log())
+        assert "ready" not in broker.log()
+        ask(site, delete, other_kafka, struct.pack(">i", -1))
+        with site.running([broker]):
+            assert content.observe(site.bootstrap) == site.expected["content"]
+
+
+def test_host_name_is_refused_at_a_meeting_too(tmp_path: pathlib.Path) -> None:
+    with Site.stored("2.8", tmp_path) as site:
+        site.start_zookeeper()
+        site.node.changes = {"host.name": "127.0.0.1"}
+        site.node.adopt("--check")
+
+        site.node.changes |= {"listeners": None, "advertised.listeners": None}
+        assert "Ottla ignores host.name" in site.node.adopt("--check", code=1)

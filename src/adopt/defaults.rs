@@ -30,7 +30,7 @@ const CHANGED: [(&str, &str, i16, &str); 6] = [
     ("ssl.endpoint.identification.algorithm", "2.0", 1, "empty"),
 ];
 
-pub(super) const ENDED: &str = "From the broker's next start on, the defaults of Kafka 4 apply: it refuses records whose timestamp is more than an hour ahead, unless you set log.message.timestamp.after.max.ms.";
+pub(super) const ENDED: &str = "From the broker's next start on, the defaults of Kafka 4 apply: it refuses records whose timestamp is more than an hour ahead, unless you set log.message.timestamp.after.max.ms. log.message.timestamp.difference.max.ms has no effect any more: set log.message.timestamp.before.max.ms to keep refusing records that would expire at once.";
 
 fn is_before(kafkas: &Metadata, level: i16) -> bool {
     kafkas.features.get(METADATA_VERSION).is_none_or(|reached| *reached < level)

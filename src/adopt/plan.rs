@@ -52,6 +52,15 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// As [`Self::new`], from metadata that no running Kafka changes any more.
+    pub(super) fn for_start(config: &BrokerConfig, folders: &[Folder], say: Say) -> Result<Self, AdoptError> {
+        let KafkaIdentity { node_id, uses_zookeeper, .. } = identity(folders)?;
+        if uses_zookeeper && !has_left_zookeeper(config, folders) {
+            zookeeper::await_stop_of_other_kafkas(config, node_id, say)?;
+        }
+        Self::new(config, folders, say)
+    }
+
     pub(super) fn new(config: &BrokerConfig, folders: &[Folder], say: Say) -> Result<Self, AdoptError> {
         let KafkaIdentity { node_id, mut cluster_id, uses_zookeeper } = identity(folders)?;
         let uses_zookeeper = uses_zookeeper && !has_left_zookeeper(config, folders);
@@ -212,6 +221,10 @@ impl Plan {
             }
         }
         demands.extend(self.demand_of_quorum(config));
+        demands.extend(settings::objection_to_tiering(config));
+        if self.source != Source::KRaft {
+            demands.extend(zookeeper::objections_to_old_keys(config));
+        }
         if self.source == Source::Folders {
             demands.extend(zookeeper::objection_to_guessing(config));
         }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::metadata::Metadata;
 use super::some_of;
 use crate::cluster::{ConfigResource, ResourceKind};
+use crate::config::BrokerConfig;
 use crate::config::client_metrics::client_metrics_key;
 use crate::config::dynamic::{is_fixed_security_key, key_of};
 use crate::config::group::group_key;
@@ -18,6 +19,9 @@ const LEAST_SEGMENT_BYTES: i64 = 1024 * 1024;
 
 /// Without these, records would be deleted that Kafka kept.
 const KEEPING: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
+
+/// Of a topic, or as a broker's default for all topics.
+const CONFLUENT_TIERING: &str = "confluent.tier.enable";
 
 #[derive(Default)]
 pub(super) struct Findings {
@@ -49,9 +53,9 @@ pub(super) fn translate(metadata: &mut Metadata, node_id: BrokerId, uses_zookeep
                 }
                 return false;
             }
-            if name == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true") {
+            if ["remote.storage.enable", CONFLUENT_TIERING].contains(&name.as_str()) && is_true(value) {
                 findings.obstacles.push(format!(
-                    "{owner} has records in tiered storage (remote.storage.enable), which Ottla cannot read. Move them with MirrorMaker: Kafka deletes them if you turn that off"
+                    "{owner} has records in tiered storage ({name}), which Ottla cannot read. Move them with MirrorMaker: Kafka deletes them if you turn that off"
                 ));
             }
             if let Some(nearest) = nearest_valid(name, value) {
@@ -71,6 +75,16 @@ pub(super) fn translate(metadata: &mut Metadata, node_id: BrokerId, uses_zookeep
     findings
 }
 
+pub(super) fn objection_to_tiering(config: &BrokerConfig) -> Option<String> {
+    config.static_settings().get(CONFLUENT_TIERING).is_some_and(is_true).then(|| format!(
+        "with {CONFLUENT_TIERING}=true, topics have records in tiered storage, which Ottla cannot read. Move them with MirrorMaker, or remove that setting to give them up"
+    ))
+}
+
+fn is_true(value: &str) -> bool {
+    value.trim().eq_ignore_ascii_case("true")
+}
+
 fn key(kind: ResourceKind, name: &str) -> Option<&'static ConfigKey> {
     match kind {
         ResourceKind::Topic => topic_key(name),
@@ -80,10 +94,11 @@ fn key(kind: ResourceKind, name: &str) -> Option<&'static ConfigKey> {
     }
 }
 
-/// Ottla opens its listeners before it has the metadata.
+/// Ottla opens its listeners, and sets up its authorizer, before it has the metadata.
 fn is_read_at_start(name: &str) -> bool {
     is_fixed_security_key(name)
         || ["listeners", "listener.security.protocol.map"].contains(&name)
+        || ["allow.everyone.if.no.acl.found", "super.users"].contains(&name)
         || name.ends_with("principal.builder.class")
 }
 
@@ -134,7 +149,9 @@ mod tests {
 
     #[test]
     fn a_topic_that_would_lose_records_is_refused_by_name() {
-        for pair in [("remote.storage.enable", "true"), ("cleanup.policy", "archive")] {
+        for pair in
+            [("remote.storage.enable", "true"), ("confluent.tier.enable", "true"), ("cleanup.policy", "archive")]
+        {
             let (_, findings) = translated(ConfigResource::topic("t"), &[pair]);
             assert!(findings.obstacles[0].starts_with("topic t "));
         }
@@ -150,5 +167,8 @@ mod tests {
         let (kept, findings) = translated(ConfigResource::broker(1), &stored);
         assert_eq!(kept, ["log.retention.ms=5"]);
         assert_eq!(Vec::from_iter(findings.needed.into_values()), [Some("required".to_owned()), None]);
+
+        let of_authorizer = [("allow.everyone.if.no.acl.found", "false"), ("super.users", "User:admin")];
+        assert_eq!(translated(ConfigResource::broker(1), &of_authorizer).1.needed.len(), 2);
     }
 }

@@ -81,7 +81,7 @@ impl Adopted {
 
     fn adopt(&mut self, config: &BrokerConfig) -> Result<(), AdoptError> {
         let ends = self.folders.iter().map(|folder| Ends::read(&folder.path)).collect::<Result<Vec<_>, _>>()?;
-        let plan = Plan::new(config, &self.folders, log)?;
+        let plan = Plan::for_start(config, &self.folders, log)?;
         let obstacles = [plan.obstacles.clone(), plan.demands(config)].concat();
         if !obstacles.is_empty() {
             return refuse(format!("cannot adopt Kafka's data, which stays as it is:\n- {}", obstacles.join("\n- ")));

@@ -199,7 +199,7 @@ impl Board {
     }
 
     pub fn running_kafkas(&mut self) -> io::Result<Vec<BrokerId>> {
-        Ok(self.session.children("/brokers/ids")?.iter().filter_map(|id| id.parse().ok()).collect())
+        self.session.running_kafkas()
     }
 
     /// The brokers to which Kafka has given replicas.

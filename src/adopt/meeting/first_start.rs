@@ -231,9 +231,7 @@ impl<'a> Newcomer<'a> {
         // While one of them runs, ZooKeeper's ISRs are not final. This broker's own znode outlives a kill.
         let running = some_of(board.running_kafkas()?.into_iter().filter(|id| *id != self.config.node_id));
         if !running.is_empty() {
-            return Ok(Turn::Hindered(format!(
-                "these brokers of Apache Kafka still run: {running}. Ottla cannot be in one cluster with them: stop them all"
-            )));
+            return Ok(Turn::Hindered(zookeeper::kafkas_still_run(&running)));
         }
 
         let entries = board.entries()?;

@@ -88,6 +88,10 @@ pub(super) fn configure(config: &BrokerConfig, note: &Note, names_itself: bool) 
     let own = note.address().map_or("", String::as_str);
     let bound = host_port(bound_host(config).unwrap_or_default(), own.rsplit(':').next().unwrap_or_default());
     let protocol = config.listeners.protocol_of(&config.listeners.inter_broker);
+    if ["listeners", "host.name"].into_iter().all(|key| config.static_settings().contains(key)) {
+        // Kafka has ignored it, so the adoption must not object to it.
+        set("host.name", String::new());
+    }
     set("listeners", with("listeners", format!("{LISTENER}://{bound}")));
     set("listener.security.protocol.map", with("listener.security.protocol.map", format!("{LISTENER}:{protocol}")));
     set("controller.listener.names", LISTENER.to_owned());

@@ -13,6 +13,7 @@ use super::{Fault, Tree, text};
 use crate::Say;
 use crate::protocol::wire::Reader;
 use crate::security::tls::ClientTls;
+use crate::types::BrokerId;
 
 const DEFAULT_PORT: u16 = 2181;
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
@@ -282,6 +283,10 @@ impl Session {
         let mut names = Reader::new(&answer[..], false);
         let count = names.nullable_array("children").map_err(unreadable)?.unwrap_or(0);
         (0..count).map(|_| text(&mut names).map(str::to_owned).map_err(unreadable)).collect()
+    }
+
+    pub fn running_kafkas(&mut self) -> io::Result<Vec<BrokerId>> {
+        Ok(self.children("/brokers/ids")?.iter().filter_map(|id| id.parse().ok()).collect())
     }
 
     pub fn acl(&mut self, path: &str) -> io::Result<Option<Acl>> {

@@ -10,15 +10,16 @@ pub mod stand_in;
 pub(super) mod write;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::metadata::{Metadata, Partition, Topic, derived_id};
 use super::records::KafkaLog;
 use super::{AdoptError, Say, refuse, some_of};
 use crate::cluster::ConfigResource;
 use crate::cluster::metadata::record::Replicas;
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, Origin};
 use crate::protocol::wire::Reader;
 use crate::types::BrokerId;
 use crate::types::topic_name::is_internal;
@@ -31,7 +32,12 @@ const WAYS_OUT: &str = "Let Kafka's ZooKeeper run at zookeeper.connect, with its
     If it is lost, ottla.adopt.zookeeper.connect=none adopts the topics without their settings, and without users and ACLs";
 
 pub(super) const GUESSED: &str = "without ZooKeeper (zookeeper.connect), the topics' settings, quotas, users and ACLs are unknown. \
-    All topics get unlimited retention, so that nothing is deleted. Set retention.ms and cleanup.policy again with `ottla configs`";
+    All topics get unlimited retention, and those that Kafka has compacted get an unlimited min.compaction.lag.ms, so that nothing is deleted. \
+    Set these and cleanup.policy again with `ottla configs`";
+
+/// How long a start waits for other Kafkas to stop. The znode of one that was killed stays for its session's timeout.
+const KAFKAS_STOP_WITHIN: Duration = Duration::from_secs(90);
+const KAFKAS_CHECK: Duration = Duration::from_millis(500);
 
 type Fault = Box<dyn std::error::Error>;
 
@@ -118,6 +124,42 @@ pub(super) fn find(
     found.map(Some).or_else(|what| refuse(format!("cannot take Kafka's metadata from {place}: {what}. {WAYS_OUT}")))
 }
 
+/// While another Kafka runs, ZooKeeper's ISRs are not final, and Ottla could elect a replica that lacks its records.
+/// A ZooKeeper that does not answer is left to [`find`].
+pub(super) fn await_stop_of_other_kafkas(config: &BrokerConfig, node_id: BrokerId, say: Say) -> Result<(), AdoptError> {
+    let connect = config.static_settings().zookeeper_connect().unwrap_or(NONE);
+    if connect == NONE || !config.adopt_zookeeper_dirs.is_empty() {
+        return Ok(());
+    }
+
+    let began = Instant::now();
+    let mut has_told = false;
+    loop {
+        let running = some_of(running_kafkas(config).unwrap_or_default().into_iter().filter(|id| *id != node_id));
+        if running.is_empty() {
+            return Ok(());
+        }
+        if began.elapsed() >= KAFKAS_STOP_WITHIN {
+            return refuse(kafkas_still_run(&running));
+        }
+        if !std::mem::replace(&mut has_told, true) {
+            say(&format!("waiting: {}", kafkas_still_run(&running)));
+        }
+        std::thread::sleep(KAFKAS_CHECK);
+    }
+}
+
+fn running_kafkas(config: &BrokerConfig) -> io::Result<Vec<BrokerId>> {
+    let mut session = Connector::of(config).open(client::SESSION_MS)?;
+    let ids = session.running_kafkas();
+    session.close();
+    ids
+}
+
+pub(super) fn kafkas_still_run(ids: &str) -> String {
+    format!("these brokers of Apache Kafka still run: {ids}. Ottla cannot be in one cluster with them: stop them all")
+}
+
 /// Gives up in silence: the caller's next step says what is lost without ZooKeeper.
 pub(super) fn wait_for_answer(config: &BrokerConfig, say: Say) {
     if config.static_settings().zookeeper_connect().is_some_and(|connect| connect != NONE) {
@@ -148,11 +190,50 @@ pub(super) fn guess(logs: &[&KafkaLog], node_id: BrokerId) -> Metadata {
         configs.extend(["retention.ms", "retention.bytes"].map(|key| (key.to_owned(), "-1".to_owned())));
         // The broker's default could be compaction, which deletes records, too.
         let policy = configs.entry("cleanup.policy".to_owned()).or_insert_with(|| "delete".to_owned());
-        if log.is_compacted || is_internal(&log.topic) || log.topic == "_schemas" {
+        let is_surely_compacted = is_internal(&log.topic) || log.topic == "_schemas";
+        if log.is_compacted || is_surely_compacted {
             *policy = "compact".to_owned();
+        }
+        // Its policy may have changed since. But Kafka Connect refuses a topic of its own with `delete`.
+        if log.is_compacted && !is_surely_compacted {
+            let lags = ["min.compaction.lag.ms", "max.compaction.lag.ms"];
+            configs.extend(lags.map(|key| (key.to_owned(), i64::MAX.to_string())));
         }
     }
     metadata
+}
+
+/// Keys of a Kafka with ZooKeeper that Ottla does not know, and without which it would be more open.
+pub(super) fn objections_to_old_keys(config: &BrokerConfig) -> Vec<String> {
+    if config.adopt_allow_open {
+        return Vec::new();
+    }
+    let settings = config.static_settings();
+    let given = |key: &str| settings.get(key).map(str::trim).filter(|value| !value.is_empty());
+    let mut objections = Vec::new();
+
+    let is_elsewhere = |url: &&str| ![given("zookeeper.connect"), settings.zookeeper_connect()].contains(&Some(*url));
+    if let Some(url) = given("authorizer.zookeeper.url").filter(is_elsewhere)
+        && config.has_authorizer()
+        && config.allows_without_acl()
+    {
+        objections.push(format!(
+            "Kafka keeps its ACLs at {url} (authorizer.zookeeper.url), where Ottla does not read them. So allow.everyone.if.no.acl.found=true would open every topic. Set it to false until you have made the ACLs again"
+        ));
+    }
+
+    // A meeting adds `listeners`, and empties `host.name` if they were there before.
+    let has_own_listeners = settings.origin("listeners").is_some_and(|origin| origin != Origin::Ottla);
+    let is_one_interface = |host: &&str| !["0.0.0.0", "::"].contains(host);
+    if let Some(host) = given("host.name").filter(is_one_interface)
+        && !has_own_listeners
+    {
+        let port = given("port").unwrap_or("9092");
+        objections.push(format!(
+            "Ottla ignores host.name, and would listen on all interfaces. Set listeners=PLAINTEXT://{host}:{port}"
+        ));
+    }
+    objections
 }
 
 /// Why a broker with this configuration cannot do without the users and ACLs in ZooKeeper.
