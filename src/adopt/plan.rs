@@ -55,10 +55,17 @@ impl Plan {
     /// As [`Self::new`], from metadata that no running Kafka changes any more.
     pub(super) fn for_start(config: &BrokerConfig, folders: &[Folder], say: Say) -> Result<Self, AdoptError> {
         let KafkaIdentity { node_id, uses_zookeeper, .. } = identity(folders)?;
-        if uses_zookeeper && !has_left_zookeeper(config, folders) {
-            zookeeper::await_stop_of_other_kafkas(config, node_id, say)?;
+        if !uses_zookeeper || has_left_zookeeper(config, folders) {
+            return Self::new(config, folders, say);
         }
-        Self::new(config, folders, say)
+
+        loop {
+            zookeeper::await_stop_of_other_kafkas(config, node_id, say)?;
+            let plan = Self::new(config, folders, say)?;
+            if zookeeper::other_kafkas(config, node_id).is_empty() {
+                return Ok(plan);
+            }
+        }
     }
 
     pub(super) fn new(config: &BrokerConfig, folders: &[Folder], say: Say) -> Result<Self, AdoptError> {

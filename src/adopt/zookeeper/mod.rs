@@ -10,7 +10,6 @@ pub mod stand_in;
 pub(super) mod write;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -125,35 +124,37 @@ pub(super) fn find(
 }
 
 /// While another Kafka runs, ZooKeeper's ISRs are not final, and Ottla could elect a replica that lacks its records.
-/// A ZooKeeper that does not answer is left to [`find`].
 pub(super) fn await_stop_of_other_kafkas(config: &BrokerConfig, node_id: BrokerId, say: Say) -> Result<(), AdoptError> {
-    let connect = config.static_settings().zookeeper_connect().unwrap_or(NONE);
-    if connect == NONE || !config.adopt_zookeeper_dirs.is_empty() {
-        return Ok(());
-    }
-
     let began = Instant::now();
     let mut has_told = false;
     loop {
-        let running = some_of(running_kafkas(config).unwrap_or_default().into_iter().filter(|id| *id != node_id));
+        let running = other_kafkas(config, node_id);
         if running.is_empty() {
             return Ok(());
         }
+
+        let obstacle = kafkas_still_run(&some_of(running));
         if began.elapsed() >= KAFKAS_STOP_WITHIN {
-            return refuse(kafkas_still_run(&running));
+            return refuse(obstacle);
         }
         if !std::mem::replace(&mut has_told, true) {
-            say(&format!("waiting: {}", kafkas_still_run(&running)));
+            say(&format!("waiting: {obstacle}"));
         }
         std::thread::sleep(KAFKAS_CHECK);
     }
 }
 
-fn running_kafkas(config: &BrokerConfig) -> io::Result<Vec<BrokerId>> {
-    let mut session = Connector::of(config).open(client::SESSION_MS)?;
-    let ids = session.running_kafkas();
+/// Those that a running ZooKeeper lists. Empty if it does not answer, so ask again when [`find`] has reached it.
+pub(super) fn other_kafkas(config: &BrokerConfig, node_id: BrokerId) -> Vec<BrokerId> {
+    let connect = config.static_settings().zookeeper_connect().unwrap_or(NONE);
+    if connect == NONE || !config.adopt_zookeeper_dirs.is_empty() {
+        return Vec::new();
+    }
+
+    let Ok(mut session) = Connector::of(config).open(client::SESSION_MS) else { return Vec::new() };
+    let ids = session.running_kafkas().unwrap_or_default();
     session.close();
-    ids
+    ids.into_iter().filter(|id| *id != node_id).collect()
 }
 
 pub(super) fn kafkas_still_run(ids: &str) -> String {

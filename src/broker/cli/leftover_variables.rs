@@ -17,7 +17,7 @@ const OF_RETENTION: [&str; 9] = [
     "OFFSETS_RETENTION_MINUTES",
     "UNCLEAN_LEADER_ELECTION_ENABLE",
 ];
-const OF_ACCESS: [&str; 2] = ["ALLOW_EVERYONE_IF_NO_ACL_FOUND", "SUPER_USERS"];
+const OF_ACCESS: [&str; 3] = ["AUTHORIZER_CLASS_NAME", "ALLOW_EVERYONE_IF_NO_ACL_FOUND", "SUPER_USERS"];
 /// Bitnami reads these in both spellings.
 const ALIASES: [&str; 2] = ["LOG_RETENTION_HOURS", "LOG_RETENTION_BYTES"];
 
@@ -141,7 +141,7 @@ mod tests {
             (true, "KAFKA_CFG_AUTHORIZER_CLASS_NAME=a KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true", true),
             (true, "KAFKA_CFG_AUTHORIZER_CLASS_NAME=a KAFKA_SUPER_USERS=User:ANONYMOUS", true),
             (true, "KAFKA_CFG_AUTHORIZER_CLASS_NAME=a KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=false", false),
-            (true, "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true", false),
+            (true, "KAFKA_AUTHORIZER_CLASS_NAME=a KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true", false),
         ] {
             let (settings, variables) = read(given);
             assert_eq!(check_against(was_bitnami, &settings, None, &variables).is_err(), is_refused, "{given}");

@@ -262,7 +262,9 @@ impl Job<'_> {
                 match presence {
                     Presence::Present => {}
                     Presence::BelowLogStart => tally.below_log_start += 1,
-                    Presence::Missing if is_compacted_away && !self.options.all => tally.compacted_away += 1,
+                    Presence::Missing if is_compacted_away && compared.is_none() && !self.options.all => {
+                        tally.compacted_away += 1
+                    }
                     Presence::Missing => {
                         let is_repeated = last_taken.replace(record.offset) == Some(record.offset);
                         tally.conflicts += u64::from(is_repeated && !self.options.all);

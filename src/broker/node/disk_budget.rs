@@ -198,6 +198,7 @@ impl Budget {
         let (room_comes, obstacle) = match relief {
             Relief::Moving => (true, None),
             Relief::NothingFits { log_dir } => (false, Some(Obstacle::OtherDirectory { log_dir })),
+            Relief::Emptied { log_dir } => (false, Some(Obstacle::EmptiedDirectory { log_dir })),
             Relief::NoRoom => self.delete(pool, level, &deletable, counted_bytes).await,
         };
         pool.expect_space(space_comes || (room_comes && !level.is_taken));

@@ -123,6 +123,9 @@ impl Comparison<'_> {
     async fn find_fork_without_epochs(&self) -> Result<Finding, Stop> {
         let log = self.partition.log();
         let end_offset = log.end_offset();
+        // Only a question with an epoch is refused by a leader that has restarted, and may lack records.
+        self.ask(end_offset, 0).await?;
+
         let committed = self.partition.high_watermark().max(log.start_offset()).min(end_offset);
         if self.compare_before(committed).await? == Proof::Different {
             return self.equal_end(committed).await.map(Finding::ForkedAt);

@@ -83,7 +83,6 @@ impl DirectorySpace {
         self.is_nearly_full.store(is_nearly_full, Ordering::Relaxed);
     }
 
-    /// Counts records that came by a move or while a replica caught up. Nothing is deleted to make room for them.
     /// When a person last moved a replica away from here, perhaps to retire the disk.
     pub fn vacated_at(&self) -> Option<Instant> {
         *self.vacated_at.lock()
@@ -93,6 +92,7 @@ impl DirectorySpace {
         *self.vacated_at.lock() = is_vacated.then(Instant::now);
     }
 
+    /// Counts records that came by a move or while a replica caught up. Nothing is deleted to make room for them.
     pub(super) fn count_copied(&self, bytes: u64) {
         self.copied_bytes.fetch_add(bytes, Ordering::Relaxed);
     }

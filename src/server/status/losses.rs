@@ -61,6 +61,7 @@ pub enum Obstacle {
     KafkaFiles,
     Backup,
     OtherDirectory { log_dir: String },
+    EmptiedDirectory { log_dir: String },
     Leader { broker_id: BrokerId },
 }
 

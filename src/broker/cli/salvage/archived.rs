@@ -101,6 +101,9 @@ impl<'a> ArchivedPartition<'a> {
         let (record, Origin { number, leader_epoch }) = self.records.pop_first()?;
         self.open_blocks.retain(|(offsets, _)| record.offset < offsets.end);
 
+        // The footers do not show that if their epochs begin later, or if a machine went back within an epoch.
+        self.has_two_histories |= self.records.keys().next().is_some_and(|next| next.offset == record.offset);
+
         let mut covering = self.open_blocks.iter().filter(|(offsets, _)| offsets.contains(&record.offset));
         let is_compacted_away = !self.has_two_histories && covering.any(|(_, later)| *later > number);
         Some(ArchivedRecord { record, leader_epoch, is_compacted_away })

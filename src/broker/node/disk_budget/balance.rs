@@ -45,8 +45,12 @@ impl Target {
 
 pub enum Relief {
     Moving,
-    /// This directory has room, but not for a whole replica. Or a person has emptied it.
+    /// This directory has room, but not for a whole replica.
     NothingFits {
+        log_dir: String,
+    },
+    /// Only this directory has room, and a person has emptied it.
+    Emptied {
         log_dir: String,
     },
     NoRoom,
@@ -84,7 +88,7 @@ impl Balancer {
         let Some(target) = target else { return Relief::NoRoom };
         let log_dir = kafka_folder::configured(target.store.path()).display().to_string();
         if target.is_emptied() {
-            return Relief::NothingFits { log_dir };
+            return Relief::Emptied { log_dir };
         }
 
         self.moved_at.retain(|_, at| at.elapsed() < REST);

@@ -51,7 +51,11 @@ impl Spreader {
 
     /// The largest replica that makes two disks more even, and the index of its new log directory.
     fn choose(&self, broker: &Host, disks: &[Target]) -> Option<(Arc<Partition>, usize)> {
-        let use_of = |disk: &Target| DiskUse { used_bytes: disk.live_bytes, budget_bytes: disk.capacity_bytes };
+        let use_of = |disk: &Target| DiskUse {
+            used_bytes: disk.live_bytes,
+            // Without a budget, a disk takes no part.
+            budget_bytes: if disk.is_vacated { 0 } else { disk.capacity_bytes },
+        };
         let uses: Vec<DiskUse> = disks.iter().map(use_of).collect();
         let image = broker.cluster.image();
 
@@ -72,7 +76,7 @@ impl Spreader {
                 is_free && !one.drains_to_bucket() && shift.suits(one.log().size_bytes())
             });
 
-            let target = &disks.get(shift.to).filter(|disk| !disk.is_vacated)?.store;
+            let target = &disks.get(shift.to)?.store;
             let directory = broker.replicas.stores().iter().position(|store| Arc::ptr_eq(store, target));
             partitions.into_iter().max_by_key(|one| one.log().size_bytes()).zip(directory)
         })

@@ -115,3 +115,18 @@ fn a_log_without_epochs_drops_its_failed_writes() {
         assert_eq!(found, None);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_log_without_epochs_keeps_acknowledged_records_above_its_high_watermark() {
+    let mut world = World::new(1).await;
+    world.heal().await;
+    write(&world, "key", Some("acknowledged")).await;
+
+    let [.., follower] = roles(&world);
+    assert_eq!(replica(&world, follower).high_watermark(), 0);
+    world.kill(follower).await;
+    remove_epochs(&world, follower);
+
+    check_all_have(&mut world, "key", Some("acknowledged")).await;
+    assert_eq!(replica(&world, follower).log().truncations(), 0);
+}

@@ -224,7 +224,12 @@ impl Proposer {
             let contacts = &self.majority.network.contacts;
             let mut records = versions::for_all_members(self.bootstrap.clone(), &self.raft, contacts);
             if self.inheritance.as_ref().is_some_and(|inheritance| inheritance.has_all_users()) {
-                records.retain(|record| !matches!(record, Record::ScramCredentialChanged { .. }));
+                let is_user = |record: &mut Record| matches!(record, Record::ScramCredentialChanged { .. });
+                if records.extract_if(.., is_user).count() > 0 {
+                    tracing::info!(
+                        "the cluster has Kafka's SCRAM users, and none of those that are declared for a new one"
+                    );
+                }
             }
             records.extend(self.inheritance.iter().flat_map(|inheritance| &inheritance.records).cloned());
             batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));

@@ -10,11 +10,14 @@ use crate::types::limits::DECOMPRESSED_BATCH_MAX_BYTES;
 pub(super) fn compare(one: &BatchView<'_>, other: &BatchView<'_>) -> Proof {
     let headers @ [first, second] = [&one.header, &other.header];
     let overlap = first.base_offset <= second.last_offset() && second.base_offset <= first.last_offset();
-    if !overlap || first.leader_epoch != second.leader_epoch || !headers.into_iter().all(has_original_records) {
+    let are_equal = first.base_offset == second.base_offset && first.crc == second.crc;
+    // Each replica has converted Kafka's old messages by itself, with the epochs that it knew.
+    let fit_epochs =
+        first.leader_epoch == second.leader_epoch || (are_equal && first.leader_epoch.min(second.leader_epoch) < 0);
+    if !overlap || !fit_epochs || !headers.into_iter().all(has_original_records) {
         return Proof::Nothing;
     }
 
-    let are_equal = first.base_offset == second.base_offset && first.crc == second.crc;
     if headers.into_iter().all(is_as_produced) {
         return if are_equal { Proof::EqualBelow(first.last_offset() + 1) } else { Proof::Different };
     }

@@ -9,7 +9,6 @@ use tracing::{debug, error, warn};
 use super::{Followed, MISSED_AFTER, Session};
 use crate::replica::comparison::{Comparison, Finding};
 use crate::replica::leaders::{LeaderConnection, LeaderError};
-use crate::replica::partition::ReplicaError;
 use crate::replica::replicator::Replicator;
 use crate::types::BrokerId;
 
@@ -186,23 +185,20 @@ impl Followed {
                 self.log_loss_of_leader(offset);
                 Check::LeaderWentBack
             }
-            Finding::ForkedAt(offset) | Finding::WentBack(offset) => {
-                self.check_after(partition.leave_fork(offset, self.leader_epoch, &*replicator.leaders).await)
-            }
-            Finding::UnconfirmedFrom(offset) => {
-                self.check_after(partition.remove_unconfirmed(offset, self.leader_epoch, &*replicator.leaders).await)
+            Finding::ForkedAt(offset) | Finding::WentBack(offset) | Finding::UnconfirmedFrom(offset) => {
+                match partition.leave_fork(offset, self.leader_epoch, &*replicator.leaders).await {
+                    Ok(()) => Check::Passed,
+                    Err(error) => {
+                        self.failed(&error);
+                        Check::Due
+                    }
+                }
             }
         };
 
         self.set_check(check);
         self.check_pause = (self.check_pause * 2).min(replicator.options.fetch_backoff).max(NEXT_SLICE);
         Ok(())
-    }
-
-    fn check_after(&self, truncation: Result<(), ReplicaError>) -> Check {
-        let Err(error) = truncation else { return Check::Passed };
-        self.failed(&error);
-        Check::Due
     }
 
     /// A member of the ISR never truncates below its high watermark. No unclean election asks for that, because it leaves

@@ -105,6 +105,12 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         leaders: &dyn Leaders,
     ) -> Result<(), ReplicaError> {
+        let cause = match self.log.epoch_at(self.log.end_offset() - 1)? {
+            Some(_) => {
+                "this replica and its leader have different records of one leader epoch: a machine went back in time, for example to a snapshot"
+            }
+            None => "this replica has records without leader epochs, which its leader does not seem to have",
+        };
         let reopened = reopening::open_at_fork(leaders, self, leader_epoch, offset).await?;
         let _saved = truncated::save_acknowledged(self, offset).await?;
         let needs_refill = self.plan_refill(offset).await?;
@@ -114,7 +120,7 @@ impl Partition {
             let _unchanged = self.check_follower(leader_epoch)?;
             self.queue_truncation(offset, &reopened, meets_stand_ins)
         };
-        error!(topic = %self.topic, partition = self.id().partition, offset, "this replica and its leader have different records of one leader epoch: a machine went back in time, for example to a snapshot. This replica's records are now in truncated/ of its log directory");
+        error!(topic = %self.topic, partition = self.id().partition, offset, "{cause}. This replica's records are now in truncated/ of its log directory");
         if self.is_counted_on.load(Ordering::Acquire) {
             self.pending_changes.lost.add(self.id());
         }

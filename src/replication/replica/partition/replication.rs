@@ -461,22 +461,6 @@ impl Partition {
         Ok(())
     }
 
-    /// Removes the uncommitted records from `offset` on, because a comparison has not found them on the leader.
-    pub(in crate::replica) async fn remove_unconfirmed(
-        &self,
-        offset: i64,
-        leader_epoch: LeaderEpoch,
-        leaders: &dyn Leaders,
-    ) -> Result<(), ReplicaError> {
-        let leader = LeaderLog {
-            location: Location::Outside,
-            high_watermark: offset,
-            log_start_offset: 0,
-            log_end_offset: offset,
-        };
-        self.remove_diverged(leader, leader_epoch, offset, Some(leaders)).await
-    }
-
     fn note_answer(&self, leader: &LeaderLog) {
         self.leader_offset.store(leader.high_watermark, Ordering::Relaxed);
         self.lost_tail.rule_out();

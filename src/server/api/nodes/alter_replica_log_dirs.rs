@@ -69,14 +69,15 @@ async fn place(broker: &Broker, topic: &TopicName, index: i32, dir: &str) -> Res
     let image = broker.cluster.image();
     let topic = image.topic(topic).filter(|topic| topic.partition(index).is_some());
     let id = topic.ok_or(ResponseError::UnknownTopicOrPartition)?.id;
+    let directories = &broker.replicas.space().directories;
     let Some(partition) = broker.replicas.partition(id, index) else {
         // A reassignment that names log directories asks for them before the replica is here.
         broker.replicas.want_directory(TopicIdPartition { topic_id: id, partition: index }, target);
+        directories[target].set_vacated(false);
         return Err(ResponseError::ReplicaNotAvailable);
     };
 
     // Before the move, so that the broker does not fill the space that it leaves.
-    let directories = &broker.replicas.space().directories;
     if let Some(source) =
         directories.iter().position(|one| partition.log().is_in(&one.store)).filter(|at| *at != target)
     {

@@ -96,6 +96,11 @@ impl DiskWarning {
             Some(Obstacle::OtherDirectory { log_dir }) => {
                 format!("Nothing is deleted while {log_dir} has room, but no whole replica can move there")
             }
+            Some(Obstacle::EmptiedDirectory { log_dir }) => {
+                format!(
+                    "Nothing is deleted while {log_dir} has room. Nothing moves there, because somebody has emptied it"
+                )
+            }
             Some(Obstacle::Leader { broker_id }) => {
                 format!("Broker {broker_id} leads the partition with the oldest records, and does not delete them")
             }
@@ -117,6 +122,9 @@ impl DiskWarning {
             Some(Obstacle::Backup) => return BACKUP_ADVICE.to_owned(),
             Some(Obstacle::Reassignment) => "cancel the reassignment, or move replicas to other brokers. Or ",
             Some(Obstacle::OtherDirectory { .. }) => "add that directory to cordoned.log.dirs to allow deletion. Or ",
+            Some(Obstacle::EmptiedDirectory { .. }) => {
+                "move a replica there with `ottla reassign-partitions`, or cordon that directory to allow deletion. Or "
+            }
             Some(Obstacle::Leader { .. }) => "give all brokers the same version and ottla.disk.full.policy. Or ",
             _ if self.has_kafka_files => "run `ottla adopt --finish`, which frees Kafka's expired segments. Or ",
             _ => "",

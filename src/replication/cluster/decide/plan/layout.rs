@@ -256,7 +256,7 @@ impl Layout {
     }
 
     pub fn measure_disks(&mut self) {
-        let open = self.open.iter().map(|node| &self.nodes[*node]);
+        let open = self.open.iter().map(|node| &self.nodes[*node]).filter(|node| !node.is_vacated);
         let used_bytes: u128 = open.clone().map(|node| u128::from(node.used_bytes)).sum();
         let budget_bytes: u128 = open.map(|node| u128::from(node.budget_bytes)).sum();
 
