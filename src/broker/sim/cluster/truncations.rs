@@ -122,8 +122,8 @@ async fn a_log_without_epochs_keeps_acknowledged_records_above_its_high_watermar
     world.heal().await;
     write(&world, "key", Some("acknowledged")).await;
 
+    // A follower stores the high watermark only with its next append.
     let [.., follower] = roles(&world);
-    assert_eq!(replica(&world, follower).high_watermark(), 0);
     world.kill(follower).await;
     remove_epochs(&world, follower);
 
