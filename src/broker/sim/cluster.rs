@@ -155,7 +155,9 @@ fn print_log_if_asked() {
 }
 
 fn note(seen: &Mutex<Seen>, began: Instant, what: String) {
-    tracing::info!("{:>6} ms: {what}", began.elapsed().as_millis());
+    if std::env::var_os("CLUSTER_LOG").is_some() {
+        println!("{:>6} ms: {what}", began.elapsed().as_millis());
+    }
     let events = &mut seen.lock().events;
     // To repeat one history is to look into it.
     if events.len() == 80 && std::env::var_os("CLUSTER_SEED").is_none() {
