@@ -51,10 +51,12 @@ impl Spreader {
 
     /// The largest replica that makes two disks more even, and the index of its new log directory.
     fn choose(&self, broker: &Host, disks: &[Target]) -> Option<(Arc<Partition>, usize)> {
+        // Replicas go to the emptiest disk that has a budget. A vacated one may only give some.
+        let percent = |disk: &Target| disk.live_bytes / (disk.capacity_bytes / 100).max(1);
+        let least_percent = disks.iter().filter(|disk| !disk.is_vacated).map(percent).min()?;
         let use_of = |disk: &Target| DiskUse {
             used_bytes: disk.live_bytes,
-            // Without a budget, a disk takes no part.
-            budget_bytes: if disk.is_vacated { 0 } else { disk.capacity_bytes },
+            budget_bytes: if disk.is_vacated && percent(disk) <= least_percent { 0 } else { disk.capacity_bytes },
         };
         let uses: Vec<DiskUse> = disks.iter().map(use_of).collect();
         let image = broker.cluster.image();
