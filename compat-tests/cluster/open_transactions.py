@@ -270,7 +270,8 @@ def test_retention_cuts_open_transactions() -> None:
     with Cluster(voters=1, settings=often) as cluster:
         short, kept, dropped = producers(cluster, "short", "kept", "dropped")
         node = cluster.nodes[1]
-        tool("topics", "--create", "--topic", "events", "--config", "retention.ms=-1", node=node)
+        # With a longer segment.ms, the old records would wait for the first marker, as in Kafka.
+        tool("topics", "--create", "--topic", "events", "--config", "retention.ms=-1", "--config", "segment.ms=60000", node=node)
         for producer, name in ((kept, "kept"), (dropped, "dropped")):
             transact(producer, "events", [(name, "old")], None, age_s=7200)
         transact(short, "events", [("short", "old")], age_s=7200)
