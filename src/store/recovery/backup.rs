@@ -10,6 +10,7 @@ mod bad_sectors;
 mod log_end;
 mod saved_index;
 mod shared_files;
+mod unfinished;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -123,12 +124,11 @@ pub fn back_up_all(
     }
     let each =
         |step: &dyn Fn(&Place) -> io::Result<()>| places.iter().try_for_each(|at| step(at).map_err(|e| at.failed(&e)));
+    let mut locks = Vec::new();
     let saved = (|| {
-        each(&|place| {
-            remove_folder(&place.unfinished())?;
-            fs::create_dir_all(parent(&place.to))?;
-            make_folder_like(&place.from, &place.unfinished())
-        })?;
+        for place in places {
+            locks.push(unfinished::claim(place).map_err(|error| place.failed(&error))?);
+        }
         let records = save_records(places)?;
         // The metadata come last. Topics that are newer than the records are empty then; records without a topic would be set aside.
         each(&|place| save_the_rest(&place.from, &place.unfinished(), copied, notes, mark))?;
@@ -136,7 +136,7 @@ pub fn back_up_all(
         each(&|place| fs::rename(place.unfinished(), &place.to).and_then(|()| sync_folder(parent(&place.to))))?;
         Ok(records)
     })();
-    for place in places {
+    for place in places.iter().take(locks.len()).filter(|_| saved.is_err()) {
         // What is left takes only space, and the next backup removes it.
         let _ = remove_folder(&place.unfinished());
     }
