@@ -88,3 +88,54 @@ def test_old_messages_in_the_middle_of_a_segment(tmp_path: pathlib.Path) -> None
         with site.kafka():
             until("Kafka's partitions", lambda: content.is_in_sync(site))
             assert content.values(site.bootstrap, "mixed") == [*expected, "new"]
+
+
+def test_a_segment_that_was_missing_at_the_swap_is_named_and_never_deleted(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        [data] = site.node.folders
+        segment = sorted(data.glob("plain-0/*.log"))[1]
+        records = segment.read_bytes()
+        for file in data.glob(f"plain-0/{segment.stem}.*"):
+            file.unlink()
+
+        with site.ottla() as [broker]:
+            assert f"has no segment for offsets {int(segment.stem)} to" in broker.log()
+        segment.write_bytes(records)
+        assert "plain-0.repaired" in site.node.adopt("--finish")
+        assert [file.read_bytes() for file in data.glob("plain-0.repaired/*")] == [records]
+
+
+@pytest.mark.parametrize("disk", [None, "/dev/shm"])
+def test_the_finish_leaves_the_files_behind_a_link(disk: str | None, tmp_path: pathlib.Path) -> None:
+    """They may belong to the original of a copy that somebody has made for a trial."""
+    with Site.stored("3.9", tmp_path) as site, tempfile.TemporaryDirectory(dir=disk or tmp_path) as original:
+        [data] = site.node.folders
+        for name in ["plain-0", "__cluster_metadata-0"]:
+            (data / name).symlink_to(shutil.move(data / name, original))
+        before = {file: file.read_bytes() for file in pathlib.Path(original).glob("*/*")}
+
+        with site.ottla() as [broker]:
+            assert "plain-0 is a link" in broker.log()
+        assert "plain-0" in site.node.adopt("--finish")
+        with site.ottla():
+            assert content.observe(site.bootstrap) == site.expected["content"]
+        assert {file: file.read_bytes() for file in pathlib.Path(original).glob("*/*")} == before
+
+
+def test_commands_refuse_the_folders_of_several_brokers(tmp_path: pathlib.Path) -> None:
+    """As `/srv/kafka/*` would name them."""
+    first, twin, other = (tmp_path / name for name in ["first", "twin", "other"])
+    for folder in (first, twin, other):
+        folder.mkdir()
+        with Site.stored("3.9", folder) as site, site.ottla():
+            pass
+    first, twin, other = first / "data1a", twin / "data1a", other / "data1a"
+
+    identity = other / "meta.properties"
+    identity.write_text(identity.read_text().replace("node.id=1", "node.id=2"))
+    assert "different brokers" in ottla("adopt", "--back", str(first), str(other), code=2)
+
+    ottla("adopt", "--back", str(twin))
+    ottla("adopt", "--finish", str(first))
+    assert f"does not serve {twin}" in ottla("adopt", "--finish", str(first), str(twin), code=2)
+    assert list(twin.glob("plain-0/*.log"))

@@ -37,7 +37,10 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
         Phase::Importing | Phase::Imported | Phase::Abandoned => {
             return refuse("Ottla does not serve this data yet: start it first, and see that all is there");
         }
-        Phase::Finishing | Phase::Finished => folders.iter().try_for_each(Folder::raise_barrier)?,
+        Phase::Finishing | Phase::Finished => {
+            check_none_is_kafkas(&folders)?;
+            folders.iter().try_for_each(Folder::raise_barrier)?;
+        }
         Phase::Serving => {
             histories::check_single(&folders)?;
             if !is_forced {
@@ -97,6 +100,24 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
     Ok(lines)
 }
 
+/// One finished folder stands for all in [`phase`]. But Kafka may have newer records in another one.
+fn check_none_is_kafkas(folders: &[Folder]) -> Result<(), AdoptError> {
+    let mut serving = Vec::new();
+    for folder in folders {
+        match folder.state()?.map(|state| state.phase) {
+            Some(Phase::Importing | Phase::GoingBack | Phase::Abandoned) => {
+                return refuse(format!(
+                    "the adoption is finished in some of these folders, but Ottla does not serve {}. Name only the log.dirs of one broker",
+                    folder.path.display()
+                ));
+            }
+            Some(Phase::Imported | Phase::Serving) => serving.push(folder.clone()),
+            Some(Phase::Finishing | Phase::Finished) | None => {}
+        }
+    }
+    histories::check_single(&serving)
+}
+
 /// Refuses if a single node has lost its metadata. In a cluster, other nodes have them.
 fn check_metadata(config: &BrokerConfig, folders: &[Folder]) -> Result<(), AdoptError> {
     let named = Folder::every(config).into_iter().map(|folder| folder.home);
@@ -124,6 +145,7 @@ pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<
     {
         return Ok(false);
     }
+    check_none_is_kafkas(folders)?;
     for folder in folders {
         if folder.state()?.is_none_or(|state| state.phase == Phase::Finished) {
             let links = folder.home.join(KEPT);
@@ -135,6 +157,10 @@ pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<
         folder.enter(Phase::Finishing)?;
         // This folder stays, empty. Without it, an older Ottla would take the log directory for a new one.
         let log = folder.path.join(kraft::LOG);
+        if log.is_symlink() {
+            // If this log directory is a copy, the link leads to the original's metadata.
+            remove(&folder.path, kraft::LOG)?;
+        }
         spare::lend(&folder.home, NOTE_BYTES, || std::fs::create_dir_all(&log)).map_err(at(&log))?;
         names(&log)?.iter().try_for_each(|name| remove(&log, name))?;
         if let Some(store) = stores.iter().find(|store| store.path() == folder.home) {

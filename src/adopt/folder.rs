@@ -16,7 +16,7 @@ use super::{AdoptError, at, checksum, failed, names, refuse, some_of};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::{Delta, Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
-use crate::config::kafka_folder::{FIRST_SET_ASIDE, configured, folder_name};
+use crate::config::kafka_folder::{FIRST_SET_ASIDE, KafkaIdentity, configured, folder_name};
 use crate::config::meta_properties::{OWN, QUORUM, all_ids, siblings};
 use crate::store::disk::{DiskStore, StoreOptions, has_records};
 use crate::store::{RecordStore, continuity, spare};
@@ -392,6 +392,7 @@ pub(super) fn check_one_adoption(folders: &[Folder]) -> Result<(), AdoptError> {
 
 /// For a command, which must never change only some folders of a node.
 pub(super) fn phase_of_all(folders: &[Folder], is_forced: bool) -> Result<Phase, AdoptError> {
+    check_one_broker(folders)?;
     let states = states(folders)?;
     if let Some(state) = states.iter().find(|state| !is_forced && state.folders.len() > folders.len()) {
         let all = some_of(state.folders.iter().map(|path| path.display()));
@@ -404,6 +405,25 @@ pub(super) fn phase_of_all(folders: &[Folder], is_forced: bool) -> Result<Phase,
         super::histories::check_single(folders)?;
     }
     phase(&states).map_or_else(|| refuse("Ottla has not adopted these folders. Name the broker's log.dirs"), Ok)
+}
+
+/// A pattern such as `/srv/kafka/*` can name the folders of several brokers.
+fn check_one_broker(folders: &[Folder]) -> Result<(), AdoptError> {
+    let mut known = folders.iter().filter_map(|folder| Some((folder, KafkaIdentity::read(&folder.path).ok()?)));
+    let Some((first, own)) = known.next() else { return Ok(()) };
+
+    let is_other = |found: &KafkaIdentity| {
+        let cluster_ids = found.cluster_id.as_ref().zip(own.cluster_id.as_ref());
+        found.node_id != own.node_id || cluster_ids.is_some_and(|(one, other)| one != other)
+    };
+    match known.find(|(_, found)| is_other(found)) {
+        Some((other, _)) => refuse(format!(
+            "{} and {} belong to different brokers. Name the log.dirs of one broker",
+            first.path.display(),
+            other.path.display()
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Unlike [`phase_of_all`], this also notices the absence of a disk that was added after the swap.

@@ -43,7 +43,8 @@ pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
         // People may have restored a segment after the store had chosen its link. And they move replicas away from
         // failing disks, so the unfinished copy may have records that the adopted one has lost.
         let may_be_last_copy = incomplete.contains(&name) || name.ends_with("-future");
-        if may_be_last_copy && has_records(&folder)? {
+        // A link stays, so that people can find what is left behind it.
+        if (may_be_last_copy || folder.is_symlink()) && has_records(&folder)? {
             tracing::warn!(path = %folder.display(), "this folder has segments that Ottla does not use. Remove it if the topic lacks no records and `ottla store check` finds no damage");
         } else {
             if_there(&folder, fs::remove_dir_all)?;

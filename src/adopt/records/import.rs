@@ -48,6 +48,8 @@ pub(super) struct Origin {
     #[serde(default)]
     pub clean_end: i64,
     pub leader_epoch: LeaderEpoch,
+    /// Of the segments that were there. `None` from Ottla 0.2. Without a checksum: a wrong one only keeps a file.
+    base_offsets: Option<Vec<i64>>,
     /// `None` from Ottla 0.2.
     crc32c: Option<u32>,
 }
@@ -61,18 +63,25 @@ impl Origin {
             end_offset: log.end_offset,
             clean_end,
             leader_epoch,
+            base_offsets: Some(log.recovered.segments.iter().map(|segment| segment.files.base_offset).collect()),
             crc32c: None,
         };
         Self { crc32c: Some(origin.checksum()), ..origin }
     }
 
     fn checksum(&self) -> u32 {
-        let Self { folder, topic_id, end_offset, clean_end, leader_epoch, crc32c: _ } = self;
+        let Self { folder, topic_id, end_offset, clean_end, leader_epoch, .. } = self;
         crc32c(format!("{folder} {topic_id} {end_offset} {clean_end} {leader_epoch}").as_bytes())
     }
 
     pub(super) fn is_from_0_2(&self) -> bool {
         self.crc32c.is_none()
+    }
+
+    /// Whether this segment has come after the adoption, although its offsets are from before.
+    pub(super) fn has_missed(&self, base_offset: i64) -> bool {
+        let is_unknown = |known: &Vec<i64>| known.binary_search(&base_offset).is_err();
+        base_offset < self.end_offset && self.base_offsets.as_ref().is_some_and(is_unknown)
     }
 
     fn is_intact(&self) -> bool {

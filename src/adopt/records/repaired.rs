@@ -1,5 +1,5 @@
-//! People may put a segment back after `ottla store repair` has removed its records from the index. The store does not
-//! read them again, so `--finish` must not delete that file.
+//! People may put a segment back after `ottla store repair` has removed its records from the index, or one that was
+//! missing at the swap. The store does not read its records, so `--finish` must not delete that file.
 
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -116,12 +116,10 @@ fn repaired_segments(
         // Ottla 0.2 did not note its repairs.
         let may_lack_notes = removed.is_none() || origin.is_from_0_2();
         let compared = rows.get(&TopicIdPartition { topic_id, partition }).filter(|_| may_lack_notes);
-        if noted.is_empty() && compared.is_none() {
-            continue;
-        }
 
         for segment in segments_in(parent(store.path()), &origin.folder, origin.end_offset)? {
             if noted.iter().any(|one| segment.overlaps(one))
+                || (origin.has_missed(segment.files.base_offset) && segment.files.file_bytes > 0)
                 || compared.map_or(Ok(false), |row| has_more_than_store(store, row, &segment))?
             {
                 repaired.push(segment);

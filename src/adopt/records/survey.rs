@@ -120,6 +120,19 @@ pub(super) fn read_offsets(path: &Path) -> Result<Offsets, RecordsError> {
     offsets.ok_or_else(|| damaged(path, "is damaged. Remove it; then records that were deleted may be there again"))
 }
 
+/// No refusal, because a new copy of a compacted log has gaps too.
+fn note_of_gap(folder: &Path, log: &Recovered, start_offset: i64) -> Option<String> {
+    let mut between =
+        log.segments.windows(2).map(|pair| pair[0].content.end_offset.max(start_offset)..pair[1].files.base_offset);
+    let gap = between.find(|gap| !gap.is_empty())?;
+    Some(format!(
+        "{} has no segment for offsets {} to {}, so consumers skip them. If files are missing, put them back before Ottla's first start.",
+        folder.display(),
+        gap.start,
+        gap.end - 1
+    ))
+}
+
 struct Directory<'a> {
     path: &'a Path,
     stopped_cleanly: bool,
@@ -164,6 +177,15 @@ impl Directory<'_> {
         let last_epoch = recovered.epochs.latest().map(|entry| entry.epoch);
         recovered.epochs.trim_end(end_offset);
         recovered.epochs.trim_start(start_offset);
+        let is_compacted = self.clean_ends.contains_key(key);
+        recovered.notes.extend(note_of_gap(folder, &recovered, start_offset).filter(|_| !is_compacted));
+        if folder.is_symlink() {
+            recovered.notes.push(format!(
+                "{} is a link. If this log directory is a copy, copy that folder too: `ottla adopt --back` would write into the original's.",
+                folder.display()
+            ));
+        }
+
         let contents = || recovered.segments.iter().map(|segment| segment.content);
         Ok(KafkaLog {
             topic: key.0.clone(),
@@ -172,7 +194,7 @@ impl Directory<'_> {
             start_offset,
             end_offset,
             last_epoch,
-            is_compacted: self.clean_ends.contains_key(key),
+            is_compacted,
             bytes: contents().map(|content| content.length_bytes).sum(),
             old_format_bytes: contents().filter(|content| content.has_old_format).map(|old| old.length_bytes).sum(),
             producers: recovered.producers.entries.len(),

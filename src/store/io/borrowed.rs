@@ -171,7 +171,7 @@ impl Borrowing {
         Ok(())
     }
 
-    /// Moves all borrowed files into the store's folder. Each has one of its two names at any time, so this can be repeated.
+    /// Moves all borrowed files into the store's folder. Each has at least one of its two names at any time, so this can be repeated.
     pub(crate) fn take_all(&self) -> io::Result<()> {
         let records = self.folder.join("records");
         for (name, path) in read_list(&self.folder)? {
@@ -193,11 +193,14 @@ impl Borrowing {
     }
 }
 
-/// A partition's folder can be a link to another disk. Then its segments are copied.
+/// A partition's folder can be on another disk. Then its segments are copied.
+///
+/// Behind a symbolic link they also stay, because this log directory may be a copy whose original has the same link.
 fn take(from: &Path, to: &Path, folder: &Path) -> io::Result<()> {
-    match fs::rename(from, to) {
-        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {}
-        renamed => return renamed,
+    let must_stay = from.parent().is_some_and(Path::is_symlink);
+    match if must_stay { fs::hard_link(from, to) } else { fs::rename(from, to) } {
+        Err(error) if must_stay || error.kind() == io::ErrorKind::CrossesDevices => {}
+        taken => return taken,
     }
 
     let unfinished = folder.join("segment.unfinished");
@@ -208,7 +211,7 @@ fn take(from: &Path, to: &Path, folder: &Path) -> io::Result<()> {
     }
     fs::rename(unfinished, to)?;
     sync_folder(to.parent().unwrap_or(folder))?;
-    fs::remove_file(from)
+    if must_stay { Ok(()) } else { fs::remove_file(from) }
 }
 
 impl Disk for Borrowing {
