@@ -427,7 +427,10 @@ def test_a_folder_on_another_disk_and_one_without_its_id(tmp_path: pathlib.Path)
             assert content.observe(site.bootstrap) == expected
         with site.ottla():
             site.node.adopt("--finish")
-        assert not list(pathlib.Path(disk).glob("again-0/*.log"))
+        # The files behind a link stay, but Ottla needs them no longer.
+        assert list(pathlib.Path(disk).glob("again-0/*.log"))
+        for folder in pathlib.Path(disk).iterdir():
+            shutil.rmtree(folder)
         with site.ottla():
             assert content.observe(site.bootstrap) == expected
 
