@@ -45,8 +45,10 @@ def test_the_records_after_a_backup_outlast_the_claim(store):
         site.bucket("claim", "--yes")
         topic.write(range(1050, 1100), topic.producer())
         eventually("their objects are deleted", lambda: later.isdisjoint(topic.segments(store)))
-        copies = Topic(site.node.bootstrap, "orders-salvaged").messages()
-        found = [(number_of(one.value()), one.key(), one.timestamp()[1], one.headers()[-1:]) for one in copies]
+        copies = list(Topic(site.node.bootstrap, "orders-salvaged").messages())
+        # The copies have an epoch only if the restored node has uploaded its own history by then.
+        headers = [[header for header in one.headers() if header[0] != "ottla.original.leader.epoch"] for one in copies]
+        found = [(number_of(one.value()), one.key(), one.timestamp()[1], others) for one, others in zip(copies, headers, strict=True)]
         same(found, [(number, b"%d" % (number % 10), FIRST_MS + number, [("ottla.original.offset", b"%d" % number)]) for number in range(100, 200)])
 
 
