@@ -51,7 +51,8 @@ def write_on_the_leader_alone(leader: Node, follower: Node, min_in_sync: int = 2
     create(leader, "records", f"{leader.node_id}:{follower.node_id}", "--config", f"min.insync.replicas={min_in_sync}")
     writer = Writer(leader)
     writer.write(5)
-    eventually("both have them", lambda: len(stored(leader)) == 5)
+    # The follower hears of the high watermark later. If it leads alone below `min.insync.replicas`, it cannot raise it.
+    eventually("both show them", lambda: len(stored(leader, f"rack-{follower.node_id}")) == 5)
 
     assert follower.stop() == 0
     eventually("the leader is alone", lambda: f"\tIsr: {leader.node_id}\t" in describe(leader))
@@ -59,8 +60,8 @@ def write_on_the_leader_alone(leader: Node, follower: Node, min_in_sync: int = 2
     assert len(writer.acknowledged) == 15
 
 
-def stored(node: Node) -> list[int]:
-    return [int(record.value) for record in load.read_all(node.bootstrap, "records", 1, "")]
+def stored(node: Node, rack: str = "") -> list[int]:
+    return [int(record.value) for record in load.read_all(node.bootstrap, "records", 1, rack)]
 
 
 def active_controller(node: Node) -> int:
