@@ -89,6 +89,9 @@ def check_epochs(folder: pathlib.Path) -> None:
 
 
 def replace_disk(site: Site, processes: list, node: Node, cluster_id: str) -> None:
+    if site.kind.zookeeper:
+        # For a moment after the swap, the first broker is the only voter. The quorum would not outlive its disk.
+        until("all brokers vote", lambda: sorted(roles(site)) == ["Follower", "Follower", "Leader"], 0.2)
     processes[node.number - 1].stop()
     shutil.rmtree(node.folders[0])
     settings = node.settings() | node.changes
