@@ -72,8 +72,10 @@ fn a_follower_never_opens_a_transaction_that_only_its_leader_has() {
         // It could be elected at this moment.
         let log = Arc::clone(replica(world, first).log());
         let open = log.producers_in_transaction().expect("rows");
-        assert!(open.is_empty(), "a transaction without records: {open:?}");
-        assert_eq!(log.end_offset(), 1);
+        // Its next fetch can fall into the same millisecond.
+        let has_copied_record = log.next_offset() == 2;
+        assert_eq!(open.len(), usize::from(has_copied_record), "a transaction without records: {open:?}");
+        assert!(has_copied_record || log.end_offset() == 1);
 
         world.heal().await;
         assert_eq!(log.producers_in_transaction().expect("rows").len(), 1);
