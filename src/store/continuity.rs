@@ -4,7 +4,7 @@
 //! while it is not mounted, and a file that is put back gets a new ctime. So a note names the boot, the mount, and the
 //! ctime of a second file. Whatever cannot be read or written leaves no proof.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use crate::config::directory_history::FOLDER;
 use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, boot_id};
+use crate::types::hard_links::open_in_place;
 
 const NOTE: &str = "continuity";
 /// A file cannot contain its own ctime.
@@ -75,10 +76,8 @@ fn write(folder: &Path) -> io::Result<()> {
     }
 
     // In place, so that it works on a full disk.
-    let put = |name: &str, line: String| {
-        let file = File::options().write(true).create(true).truncate(false).open(folder.join(name))?;
-        file.write_all_at(format!("{line}\n").as_bytes(), 0)
-    };
+    let put =
+        |name: &str, line: String| open_in_place(&folder.join(name))?.write_all_at(format!("{line}\n").as_bytes(), 0);
     // New content, because tools like rsync skip files that are equal.
     put(ANCHOR, Uuid::new_v4().to_string())?;
     put(NOTE, fingerprint(folder).unwrap_or_default())

@@ -11,6 +11,7 @@ use crate::config::container::APACHE_CLUSTER_ID;
 use crate::config::directory_notes::DirectoryNotes;
 use crate::config::{directory_history, kafka_folder, properties};
 use crate::types::BrokerId;
+use crate::types::hard_links;
 use crate::types::id::{uuid_from_text, uuid_text};
 use crate::types::path_ext::PathExt;
 
@@ -256,7 +257,7 @@ fn note_siblings(directories: &[PathBuf], ids: &[Uuid], left_out: &[PathBuf]) ->
             continue;
         }
         // Without the note, an unmounted volume looks like a new disk.
-        if let Err(error) = fs::write(&path, &lines) {
+        if let Err(error) = hard_links::overwrite(&path, &lines) {
             tracing::warn!(path = %path.display(), %error, "cannot note the log directories");
         }
     }

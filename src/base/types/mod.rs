@@ -5,6 +5,7 @@ pub mod budget;
 pub mod crc;
 #[cfg(test)]
 pub mod generated_page;
+pub mod hard_links;
 pub mod id;
 pub mod lease;
 pub mod limits;

@@ -4,7 +4,7 @@
 //! [`crate::store::continuity`] cannot see. It needs no fsync, because a broker counts as one that may lack records after a
 //! power failure anyway ([`super::last_run`]).
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -18,6 +18,7 @@ use crate::config::directory_history;
 use crate::config::directory_notes::DirectoryNotes;
 use crate::store::Health;
 use crate::types::BrokerId;
+use crate::types::hard_links::open_in_place;
 
 const FILE: &str = "generation";
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -50,7 +51,7 @@ impl Note {
 
         let mut bytes = self.generation.to_be_bytes().to_vec();
         bytes.push(u8::from(self.is_replicated));
-        File::options().write(true).create(true).truncate(false).open(folder.join(FILE))?.write_all_at(&bytes, 0)
+        open_in_place(&folder.join(FILE))?.write_all_at(&bytes, 0)
     }
 }
 

@@ -15,6 +15,7 @@ use crate::cluster::quorum::quorum_id::{self, FILE};
 use crate::cluster::{Cluster, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::{self, MetaError};
+use crate::types::hard_links;
 
 /// The first line has two ids.
 const POSITION_AT: u64 = 2 * (uuid::fmt::Hyphenated::LENGTH as u64 + 1);
@@ -150,6 +151,7 @@ pub(super) async fn keep_position(config: Arc<BrokerConfig>, cluster: Arc<Cluste
 fn write_position(path: &Path, position: Position) -> io::Result<()> {
     let Position { offset, writer_id, writer_offset, restored_at_ms } = position;
     let line = format!("{offset:020} {writer_offset:020} {writer_id:020} {restored_at_ms:020}\n");
+    hard_links::unshare(path)?;
     let file = File::options().write(true).open(path)?;
     file.write_all_at(line.as_bytes(), POSITION_AT)?;
     file.sync_data()

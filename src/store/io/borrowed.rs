@@ -255,6 +255,10 @@ impl Disk for Borrowing {
         self.own.unshare(name)
     }
 
+    fn is_shared(&self, name: &str) -> io::Result<bool> {
+        self.own.is_shared(name)
+    }
+
     fn sync_names(&self) -> io::Result<()> {
         self.own.sync_names()
     }

@@ -25,6 +25,7 @@ use rustix::io::Errno;
 use rustix::mm::{self, MapFlags, ProtFlags};
 
 use super::Space;
+use crate::types::hard_links;
 use crate::types::open_files::patiently;
 use crate::types::piece::SendSource;
 use buffers::Buffers;
@@ -59,6 +60,10 @@ pub trait Disk: Send + Sync {
     /// Gives a file bytes of its own if a backup shares them. Needed before the file is cut.
     fn unshare(&self, _name: &str) -> io::Result<()> {
         Ok(())
+    }
+    /// Whether the file has a second name, as in a copy by `cp -al`.
+    fn is_shared(&self, _name: &str) -> io::Result<bool> {
+        Ok(false)
     }
     /// Makes created and removed names durable.
     fn sync_names(&self) -> io::Result<()>;
@@ -236,13 +241,11 @@ impl Disk for Folder {
     }
 
     fn unshare(&self, name: &str) -> io::Result<()> {
-        let (path, own) = (self.path.join(name), self.path.join(format!("{name}.own")));
-        if std::fs::metadata(&path)?.nlink() > 1 {
-            std::fs::copy(&path, &own)?;
-            File::open(&own)?.sync_all()?;
-            std::fs::rename(own, path)?;
-        }
-        Ok(())
+        hard_links::unshare(&self.path.join(name))
+    }
+
+    fn is_shared(&self, name: &str) -> io::Result<bool> {
+        Ok(std::fs::metadata(self.path.join(name))?.nlink() > 1)
     }
 
     fn sync_names(&self) -> io::Result<()> {

@@ -495,12 +495,20 @@ impl<'a> Recovery<'a> {
     }
 
     /// The last file, if it has room for more groups. After a clean stop nothing follows its last group.
-    fn reuse(&self, walked: Walked, cursor: &Cursor) -> Result<Option<Current>, StoreError> {
+    fn reuse(&mut self, walked: Walked, cursor: &Cursor) -> Result<Option<Current>, StoreError> {
         let room = walked.length.saturating_sub(cursor.position);
         if room < BLOCK_BYTES as u64 {
             return Ok(None);
         }
-        let file = self.disk.open(&file_name(cursor.file_id)).map_err(|error| failed(cursor.file_id, &error))?;
+
+        let name = file_name(cursor.file_id);
+        let failed = |error| failed(cursor.file_id, &error);
+        if self.disk.is_shared(&name).map_err(failed)? {
+            // The other log directory would write to the same place.
+            self.applier.note_length(cursor.file_id, cursor.position);
+            return Ok(None);
+        }
+        let file = self.disk.open(&name).map_err(failed)?;
         Ok(Some(Current { file, seed: walked.seed, size_bytes: walked.length, position: cursor.position }))
     }
 }

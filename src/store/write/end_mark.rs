@@ -18,6 +18,7 @@ use crate::format::loose_file::{self, LooseFile};
 use crate::format::record_file::{FILE_HEADER_BYTES, FileKind, Seed, file_id_of, file_name};
 use crate::io::sync_folder;
 use crate::options::StoreOptions;
+use crate::types::hard_links::open_in_place;
 
 const FILE: &str = "end-mark";
 /// In the folder of the directory's history. People who put back older records may take the mark beside them along.
@@ -88,13 +89,13 @@ impl EndMark {
         }
 
         // A store must open on a full disk.
-        let file = match create(&path) {
+        let file = match open_in_place(&path) {
             Err(error) if crate::io::errors::is_full(&error) => None,
             file => Some(file?),
         };
         // Others rely on this folder once it exists.
         let _ = fs::create_dir(history).and_then(|()| sync_folder(log_dir));
-        let mut mark = Self { path, file, copy: create(&copy_path).ok() };
+        let mut mark = Self { path, file, copy: open_in_place(&copy_path).ok() };
         mark.set(end.sequence, Seed { file_id: end.file_id, salt: salt_of(end.file_id).unwrap_or(0) });
         Ok(mark)
     }
@@ -115,7 +116,7 @@ impl EndMark {
     /// Call this before anybody hears of the groups below `sequence`. `seed` is that of the last one's file.
     pub(crate) fn set(&mut self, sequence: u64, seed: Seed) {
         if self.file.is_none() {
-            self.file = create(&self.path).ok();
+            self.file = open_in_place(&self.path).ok();
         }
 
         for file in self.file.iter().chain(&self.copy) {
@@ -169,10 +170,6 @@ fn has_restored_mtime(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|file| (file.mtime(), file.mtime_nsec()) != (file.ctime(), file.ctime_nsec()))
 }
 
-fn create(path: &Path) -> io::Result<File> {
-    File::options().write(true).create(true).truncate(false).open(path)
-}
-
 fn encode(sequence: u64, Seed { file_id, salt }: Seed) -> [[u8; 8]; 4] {
     [sequence, file_id, salt, !(sequence ^ file_id ^ salt)].map(u64::to_le_bytes)
 }
@@ -219,7 +216,7 @@ mod tests {
         let options = StoreOptions { has_kept_writes: true, ..StoreOptions::new(folder.path()) };
         assert!(!is_lost(&options, 5, 7, true) && !is_lost(&options, 5, 7, false));
 
-        create(&folder.path().join(FILE)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        open_in_place(&folder.path().join(FILE)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
         assert!(is_lost(&options, 5, 7, false));
     }
 

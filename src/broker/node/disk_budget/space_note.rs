@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use crate::store::spare;
+use crate::types::hard_links;
 use crate::types::task::spawn_blocking;
 
 // With the dot, no version takes these for somebody else's files.
@@ -40,7 +41,7 @@ pub fn read(log_dir: &Path, file: &str) -> Option<u64> {
 fn write(log_dir: &Path, file: &str, bytes: Option<u64>) -> io::Result<()> {
     let path = log_dir.join(file);
     let put = |bytes: u64| {
-        fs::write(&path, bytes.to_string())?;
+        hard_links::overwrite(&path, &bytes.to_string())?;
         // The records that it spares outlast a power failure too.
         [&*path, log_dir].into_iter().try_for_each(|changed| File::open(changed)?.sync_all())
     };

@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 
 use crate::store::backup::QUORUM_SYNC_MARK as MARK;
 use crate::store::spare;
+use crate::types::hard_links::open_in_place;
 
 /// People give the mark this name to go on with what is left.
 pub const ACCEPTED: &str = "ACCEPT_LOSS";
 
 /// In place and within one sector, so that it works on a full disk and cannot be torn.
 pub fn write(folder: &Path, sequence: u64) -> io::Result<()> {
-    let file = File::options().write(true).create(true).truncate(false).open(folder.join(MARK))?;
-    file.write_all_at(format!("{sequence:020}\n").as_bytes(), 0)
+    open_in_place(&folder.join(MARK))?.write_all_at(format!("{sequence:020}\n").as_bytes(), 0)
 }
 
 /// The sequence number that the store must have. Older versions leave no mark, and a power failure can leave an empty one.
