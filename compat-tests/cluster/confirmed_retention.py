@@ -98,3 +98,19 @@ def test_a_broker_without_cleaner_threads_compacts_nothing() -> None:
             write_one_key(keeper, topic)
         eventually("the other broker has compacted", lambda: read(keeper, "records", "value") < RECORDS)
         assert read(keeper, "kept", "value") == RECORDS
+
+
+def test_a_broker_without_a_cleaner_keeps_a_topic_that_is_also_compacted() -> None:
+    with Cluster(voters=1, settings={**QUICK, "log.cleaner.enable": "false"}) as cluster:
+        node = cluster.nodes[1]
+        create(node, "kept", "1", "--config=cleanup.policy=compact,delete", "--config=retention.ms=1")
+        write_one_key(node, "kept")
+
+        # The second topic expires in a later round, so the one before has looked at all partitions.
+        for topic in ("first", "second"):
+            create(node, topic, "1", "--config=retention.ms=1")
+            write_one_key(node, topic)
+            asking = ("get-offsets", "--topic", topic, "--time", "earliest")
+            eventually("retention runs", lambda asking=asking: f":{RECORDS}" in tool(*asking, node=node))
+
+        assert read(node, "kept", "value") == RECORDS

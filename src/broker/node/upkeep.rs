@@ -94,9 +94,14 @@ pub fn reports(broker: &Arc<Broker>, workers: Arc<Workers>, lags: Arc<Lags>) -> 
     ]
 }
 
-/// Starts the thread for compaction, unless `log.cleaner.enable` is false or `log.cleaner.threads` is 0.
+fn has_cleaner(broker: &Broker) -> bool {
+    let config = broker.config();
+    config.log_cleaner_enable && config.log_cleaner_threads > 0
+}
+
+/// Starts the thread for compaction, if the broker has one.
 pub fn compactor(broker: &Arc<Broker>) -> Result<Option<Compactor>, NodeError> {
-    if !broker.config().log_cleaner_enable || broker.config().log_cleaner_threads == 0 {
+    if !has_cleaner(broker) {
         return Ok(None);
     }
     let configured = Arc::clone(broker);
@@ -249,7 +254,7 @@ async fn retention(broker: Arc<Broker>) {
         let time = wait_for_time(&broker).await;
         let mut moved = 0;
         for partition in broker.replicas.partitions() {
-            moved += u32::from(retain(&partition, &time).await);
+            moved += u32::from(retain(&broker, &partition, &time).await);
         }
         if moved > 0 {
             info!(partitions = moved, "deleted expired records");
@@ -295,7 +300,7 @@ async fn sizes(broker: Arc<Broker>) {
             let time = wait_for_time(&broker).await;
             for partition in limited.partitions() {
                 if is_too_large(partition) {
-                    retain(partition, &time).await;
+                    retain(&broker, partition, &time).await;
                 }
             }
         }
@@ -329,7 +334,12 @@ async fn wait_for_time(broker: &Broker) -> RetentionTime {
 }
 
 /// Returns whether records were deleted.
-async fn retain(partition: &Partition, time: &RetentionTime) -> bool {
+async fn retain(broker: &Broker, partition: &Partition, time: &RetentionTime) -> bool {
+    // In Kafka, only the cleaner applies the retention of `compact,delete`.
+    if partition.config().cleanup_compact && !has_cleaner(broker) {
+        return false;
+    }
+
     let (topic, index) = (partition.topic(), partition.id().partition);
     match partition.retain(time).await {
         Ok(None) => false,

@@ -21,7 +21,7 @@ pub(super) const LOG: &[ConfigKey] = keys! {
     "log.cleaner.delete.retention.ms", Long, Is("86400000"), AtLeast(0.0), Medium, ClusterWide, Works:
         "How long tombstones stay, so that readers see what was deleted.";
     "log.cleaner.enable", Boolean, Is("true"), Any, Medium, ReadOnly, Works:
-        "Whether compaction runs. Kafka 5.0 will remove this setting.";
+        "Whether compaction runs, and the retention of topics that are also compacted. Kafka 5.0 will remove this setting.";
     "log.cleaner.io.buffer.load.factor", Double, Is("0.9"), Any, Medium, ClusterWide, Works:
         "How full the memory for keys may get.";
     "log.cleaner.io.buffer.size", Int, Is("524288"), AtLeast(0.0), Medium, ClusterWide, Moot:
