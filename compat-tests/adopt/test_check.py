@@ -42,10 +42,10 @@ def test_only_a_running_kafka_may_have_the_ports(tmp_path: pathlib.Path) -> None
             assert "Defaults that differ" not in site.node.adopt("--check")
 
 
-def takes_early_record(site: Site) -> bool:
+def takes_record(site: Site, ahead_s: int) -> bool:
     taken = []
     producer = Producer(content.client(site.bootstrap))
-    producer.produce("again", "early", timestamp=int(time.time() + 7200) * 1000, on_delivery=lambda error, _: taken.append(error is None))
+    producer.produce("again", "untimely", timestamp=int(time.time() + ahead_s) * 1000, on_delivery=lambda error, _: taken.append(error is None))
     producer.flush(LIMIT_S)
     return taken == [True]
 
@@ -59,10 +59,23 @@ def test_kafkas_defaults_stay_until_the_finish(tmp_path: pathlib.Path) -> None:
 
         for _ in range(2):
             with site.ottla():
-                assert takes_early_record(site)
+                assert takes_record(site, ahead_s=7200)
         assert "timestamp.after.max.ms" in site.node.adopt("--finish")
         with site.ottla():
-            assert not takes_early_record(site)
+            assert not takes_record(site, ahead_s=7200)
+
+
+def test_kafkas_limit_for_old_timestamps_outlasts_the_finish(tmp_path: pathlib.Path) -> None:
+    """Records with such a time would be acknowledged, and expire at once."""
+    with Site.stored("3.9", tmp_path) as site:
+        site.node.changes = {"log.message.timestamp.difference.max.ms": "3600000"}
+        with site.ottla():
+            assert not takes_record(site, ahead_s=-7200)
+
+        site.node.adopt("--finish")
+        with site.ottla():
+            assert takes_record(site, ahead_s=0)
+            assert not takes_record(site, ahead_s=-7200)
 
 
 def test_a_broker_keeps_its_min_insync_replicas_beside_a_controller_without_one(tmp_path: pathlib.Path) -> None:

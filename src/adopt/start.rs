@@ -15,6 +15,7 @@ use super::{AdoptError, Plan, borrowed, defaults, failed, kraft, now_ms, overrid
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
+use crate::config::kafka_folder::TIMESTAMP_DIFFERENCE;
 use crate::config::meta_properties::{self, MetaProperties};
 use crate::types::path_ext::PathExt;
 
@@ -65,8 +66,9 @@ impl Adopted {
     /// The configuration with the defaults of the adopted Kafka.
     pub fn with_kafkas_defaults(&self, config: Arc<BrokerConfig>) -> Result<Arc<BrokerConfig>, AdoptError> {
         let is_on_trial = matches!(phase(&states(&self.folders)?), Some(Phase::Imported | Phase::Serving));
-        if is_on_trial && defaults::were_old(&self.folders)? {
-            defaults::keep(&config).map(Arc::new)
+        let may_matter = is_on_trial || config.static_settings().contains(TIMESTAMP_DIFFERENCE);
+        if may_matter && defaults::were_old(&self.folders)? {
+            defaults::keep(&config, is_on_trial).map(Arc::new)
         } else {
             Ok(config)
         }
