@@ -1,4 +1,4 @@
-"""Ottla on the volumes that real Kafkas have left. No Java runs."""
+"""Ottla on the volumes that real Kafkas have left. Java runs only where no stored volume fits."""
 
 import fcntl
 import json
@@ -6,9 +6,10 @@ import pathlib
 import shutil
 
 import content
+import jars
 import pytest
 from confluent_kafka import KafkaException
-from harness import CENTURY_MS, HOME, Node, Process, Site, ottla, until
+from harness import CENTURY_MS, CLUSTER_ID, HOME, Kind, Node, Process, Site, ottla, until
 from jars import brokers
 
 
@@ -201,6 +202,19 @@ def test_a_first_user_that_kafka_has_deleted_stays_deleted(tmp_path: pathlib.Pat
     with Site.stored("4.3", tmp_path) as site, site.ottla():
         users = tool(site, "configs", "--describe", "--entity-type", "users")
         assert "'alice'" in users and "'gone'" not in users
+
+
+def test_the_only_user_that_kafka_has_had_stays_deleted(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with Site(tmp_path, Kind(jars.NEWEST)) as site:
+        first_user = ("--add-scram", "SCRAM-SHA-256=[name=gone,password=old]")
+        site.tool("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", site.node.properties(), *first_user)
+        with site.kafka():
+            tool(site, "configs", "--alter", "--user", "gone", "--delete-config", "SCRAM-SHA-256")
+
+        for name, value in {"OTTLA_IMAGE": "bitnami", "KAFKA_CLIENT_USERS": "gone", "KAFKA_CLIENT_PASSWORDS": "old"}.items():
+            monkeypatch.setenv(name, value)
+        with site.ottla():
+            assert "'gone'" not in tool(site, "configs", "--describe", "--entity-type", "users")
 
 
 def test_javas_option_for_ipv4_keeps_ipv6_closed(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:

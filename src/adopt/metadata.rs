@@ -28,6 +28,8 @@ pub(super) struct Metadata {
     pub features: BTreeMap<String, i16>,
     pub quotas: BTreeMap<(QuotaEntity, QuotaKey), f64>,
     pub users: BTreeMap<(String, ScramHash), ScramCredential>,
+    /// Those with which KRaft was formatted. Somebody may have deleted them since.
+    pub first_users: Vec<(String, ScramHash)>,
     pub acls: std::collections::BTreeSet<Acl>,
     /// With [`no_credentials`].
     pub tokens: BTreeMap<String, DelegationToken>,
@@ -152,6 +154,10 @@ impl Metadata {
         }
         for ((entity, key), value) in &self.quotas {
             records.push(Record::QuotaChanged { entity: entity.clone(), key: *key, value: Some(QuotaValue(*value)) });
+        }
+        for (user, hash) in self.first_users.iter().filter(|first| !self.users.contains_key(first)) {
+            // It tells the quorum that this cluster has had its first users.
+            records.push(Record::ScramCredentialChanged { user: user.as_str().into(), hash: *hash, credential: None });
         }
         for ((user, hash), credential) in &self.users {
             let (user, credential) = (user.as_str().into(), Some(credential.clone()));

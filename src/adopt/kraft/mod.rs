@@ -16,10 +16,15 @@ use super::{AdoptError, at, names, refuse};
 use crate::cluster::decide::features::METADATA_VERSION;
 use crate::protocol::record_batch::{BatchView, LOG_OVERHEAD_BYTES};
 use crate::protocol::records::RecordReader;
+use crate::security::sasl::ScramHash;
 use crate::types::path_ext::PathExt;
 use replay::Replay;
 
 pub(super) const LOG: &str = "__cluster_metadata-0";
+
+/// The first records of a cluster are in one of these two files.
+const BOOTSTRAP: &str = "bootstrap.checkpoint";
+const FIRST_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
 
 /// Kafka's own limit is 8 MiB.
 const MAX_BATCH_BYTES: u32 = 16 * 1024 * 1024;
@@ -40,7 +45,7 @@ pub(super) fn find(folders: &[Folder]) -> Result<Metadata, AdoptError> {
     let path = folder.path.join(LOG);
     // Kafka names such a file after the log's end, when it stops or begins a segment.
     let reached = names(&path)?.iter().filter_map(|name| name.strip_suffix(".snapshot")?.parse::<i64>().ok()).max();
-    let metadata = read(&path, !folder.path.join(".kafka_cleanshutdown").is_there())?;
+    let mut metadata = read(&path, !folder.path.join(".kafka_cleanshutdown").is_there())?;
     if let Some(reached) = reached.filter(|reached| *reached > metadata.position.1) {
         let what = format!("the log ends at offset {}, but it had reached {reached}", metadata.position.1);
         return Err(unreadable(&path, what.into()));
@@ -48,7 +53,21 @@ pub(super) fn find(folders: &[Folder]) -> Result<Metadata, AdoptError> {
     if !metadata.features.contains_key(METADATA_VERSION) {
         return refuse(format!("{} has no {METADATA_VERSION}: {TOO_OLD}", path.display()));
     }
+    if metadata.users.is_empty() {
+        metadata.first_users = first_users(&folder.path)?;
+    }
     Ok(metadata)
+}
+
+/// The SCRAM users that `kafka-storage format` has written to this log directory.
+fn first_users(log_dir: &Path) -> Result<Vec<(String, ScramHash)>, AdoptError> {
+    let mut replay = Replay::default();
+    for path in [log_dir.join(BOOTSTRAP), log_dir.join(LOG).join(FIRST_SNAPSHOT)] {
+        if path.may_be_there() {
+            read_file(&path, 0, false, |batch| apply(&mut replay, batch, 0))?;
+        }
+    }
+    Ok(replay.finish().users.into_keys().collect())
 }
 
 /// The segments in a partition's folder with their base offsets, oldest first.

@@ -22,7 +22,7 @@ pub struct Inheritance {
 
 impl Inheritance {
     /// KRaft gets its first users only when it is formatted. So a first user that it lacks now has been deleted, unless
-    /// it has no users at all. With ZooKeeper, Bitnami's image creates them at each start.
+    /// it was formatted without any and has none. With ZooKeeper, Bitnami's image creates them at each start.
     pub(in crate::cluster) fn has_all_users(&self) -> bool {
         let (kraft_epoch, _) = self.position;
         kraft_epoch > 0 && self.records.iter().any(|record| matches!(record, Record::ScramCredentialChanged { .. }))
