@@ -116,7 +116,7 @@ def test_the_finish_leaves_the_files_behind_a_link(disk: str | None, tmp_path: p
 
         with site.ottla() as [broker]:
             assert "plain-0 is a link" in broker.log()
-        assert "plain-0" in site.node.adopt("--finish")
+        assert "are left: plain-0. If this log directory is a copy" in site.node.adopt("--finish")
         with site.ottla():
             assert content.observe(site.bootstrap) == site.expected["content"]
         assert {file: file.read_bytes() for file in pathlib.Path(original).glob("*/*")} == before

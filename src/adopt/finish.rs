@@ -11,6 +11,7 @@ use super::folder::{
     Folder, NOTE_BYTES, Phase, USED_INHERITANCE, may_have_store, phase, phase_of_all, remove, states, with_stores,
 };
 use super::histories::{self, HALF_BACK};
+use super::records::BEHIND_LINK;
 use super::{AdoptError, at, back, borrowed, failed, kraft, names, records, refuse, start};
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::{QUORUM, siblings};
@@ -87,7 +88,15 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
             .to_owned(),
     ];
     for folder in &folders {
-        let kept = records::kept_folders(&folder.path)?;
+        let all = records::kept_folders(&folder.path)?.into_iter();
+        let (links, kept): (Vec<_>, Vec<_>) = all.partition(|name| folder.path.join(name).is_symlink());
+        if !links.is_empty() {
+            lines.push(format!(
+                "These links in {} are left: {}. {BEHIND_LINK}.",
+                folder.path.display(),
+                links.join(", ")
+            ));
+        }
         if !kept.is_empty() {
             lines.push(format!(
                 "These folders in {} may have records that Ottla does not serve: {}. `ottla dump-log --print-data-log --files FILE` prints them. Remove the folders if their topics lack no records and `ottla store check` finds no damage.",
@@ -115,7 +124,16 @@ fn check_none_is_kafkas(folders: &[Folder]) -> Result<(), AdoptError> {
             Some(Phase::Finishing | Phase::Finished) | None => {}
         }
     }
-    histories::check_single(&serving)
+
+    let checked = histories::check_single(&serving);
+    if checked.as_ref().is_err_and(AdoptError::is_refusal) {
+        // Kafka's history cannot be chosen any more, and the commands refuse a finished folder.
+        let paths = serving.iter().map(|folder| folder.path.display().to_string()).collect::<Vec<_>>().join(" ");
+        return refuse(format!(
+            "the adoption is finished in other folders, but Kafka may have run in {paths} since the swap. Copy the records that you need from its segments. Then stop the broker, run `ottla adopt --keep ottla --force {paths}`, and finish again"
+        ));
+    }
+    checked
 }
 
 /// Refuses if a single node has lost its metadata. In a cluster, other nodes have them.

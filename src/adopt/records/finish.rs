@@ -13,6 +13,8 @@ use crate::store::RecordStore;
 use crate::store::io::borrowed::{KEPT, LIST, is_segment};
 use crate::types::path_ext::PathExt;
 
+pub const BEHIND_LINK: &str = "If this log directory is a copy, the files behind a link are the original's: remove only the link. Otherwise remove them too, if their topic lacks no records and `ottla store check` finds no damage";
+
 /// The store may be in use. Partitions that were not adopted stay, because nobody else has their records.
 pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
     let (note, log_dir) = (store.path().join(ORIGINS), parent(store.path()));
@@ -44,7 +46,9 @@ pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
         // failing disks, so the unfinished copy may have records that the adopted one has lost.
         let may_be_last_copy = incomplete.contains(&name) || name.ends_with("-future");
         // A link stays, so that people can find what is left behind it.
-        if (may_be_last_copy || folder.is_symlink()) && has_records(&folder)? {
+        if folder.is_symlink() && has_records(&folder)? {
+            tracing::warn!(path = %folder.display(), "this link is left. {BEHIND_LINK}");
+        } else if may_be_last_copy && has_records(&folder)? {
             tracing::warn!(path = %folder.display(), "this folder has segments that Ottla does not use. Remove it if the topic lacks no records and `ottla store check` finds no damage");
         } else {
             if_there(&folder, fs::remove_dir_all)?;

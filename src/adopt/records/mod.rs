@@ -36,7 +36,7 @@ mod walk;
 pub use back::{Expected, GivenBack, KafkasFiles, Layout, give_back, local_starts, unmended};
 pub use copies::{KafkasCopy, kafkas_copies};
 pub use dialect::Dialect;
-pub use finish::{finish, kept_folders};
+pub use finish::{BEHIND_LINK, finish, kept_folders};
 pub use import::{Target, import, is_on_trial};
 pub use install::{discard, install};
 pub use lost_offsets::lost_offsets;
