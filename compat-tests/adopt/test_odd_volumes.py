@@ -2,7 +2,9 @@
 
 import pathlib
 import shutil
+import subprocess
 import tempfile
+import time
 
 import content
 import pytest
@@ -120,6 +122,30 @@ def test_the_finish_leaves_the_files_behind_a_link(disk: str | None, tmp_path: p
         with site.ottla():
             assert content.observe(site.bootstrap) == site.expected["content"]
         assert {file: file.read_bytes() for file in pathlib.Path(original).glob("*/*")} == before
+
+
+@pytest.mark.parametrize("name", ["again-0", "__cluster_metadata-0"])
+def test_a_copy_does_not_go_back_through_the_links_of_its_original(name: str, tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site, tempfile.TemporaryDirectory(dir=tmp_path) as disk:
+        [original] = site.node.folders
+        (original / name).symlink_to(shutil.move(original / name, disk))
+        before = {file: file.read_bytes() for file in (original / name).iterdir()}
+
+        # File systems note times in steps of some milliseconds.
+        time.sleep(0.1)
+        copy = tmp_path / "copy"
+        subprocess.run(["cp", "-a", original, copy], check=True)
+        site.node.folders = [copy]
+        with site.ottla():
+            content.write(site.bootstrap, "again", ["of a trial"])
+        assert f"folders of the original: {copy / name}" in site.node.adopt("--back", code=2)
+
+        (copy / name).unlink()
+        subprocess.run(["cp", "-a", pathlib.Path(disk) / name, copy], check=True)
+        site.node.adopt("--back")
+        with site.ottla():
+            assert content.values(site.bootstrap, "again") == ["second life", "of a trial"]
+        assert {file: file.read_bytes() for file in (original / name).iterdir()} == before
 
 
 def test_commands_refuse_the_folders_of_several_brokers(tmp_path: pathlib.Path) -> None:

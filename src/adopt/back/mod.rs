@@ -8,6 +8,7 @@ mod defects;
 mod export;
 mod fill;
 mod informed;
+mod links;
 mod plan;
 mod quorum_log;
 mod retention;

@@ -9,7 +9,7 @@ use super::ancestry::{Ancestry, MetadataStore};
 use super::retention::Retention;
 use super::truncation::has_guard;
 use super::view::{LocalStarts, View};
-use super::{Node, changes, export};
+use super::{Node, changes, export, links};
 use crate::cluster::MetadataImage;
 use crate::cluster::decide::features::METADATA_VERSION;
 use crate::cluster::decide::rewinds::UNKNOWN_REGISTRATION;
@@ -83,6 +83,7 @@ impl Plan {
         obstacles.extend(missing_replicas(&metadata, node_id, here));
         obstacles.extend(records_in_bucket(&metadata, &image, here));
         obstacles.extend(uncompared_logs(node, &image, here).or_else(|| lost_end(node)));
+        obstacles.extend(links::to_original(&node.adopted)?);
         let retention = Retention::read(config, &node.all, &image, node_id)?;
 
         export::rank_candidates(&mut metadata, node_id, |id| here.contains_key(id));

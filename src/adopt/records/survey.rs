@@ -181,7 +181,7 @@ impl Directory<'_> {
         recovered.notes.extend(note_of_gap(folder, &recovered, start_offset).filter(|_| !is_compacted));
         if folder.is_symlink() {
             recovered.notes.push(format!(
-                "{} is a link. If this log directory is a copy, copy that folder too: `ottla adopt --back` would write into the original's.",
+                "{} is a link. If this log directory is a copy, copy that folder too: the original must not get the records of a trial.",
                 folder.display()
             ));
         }
