@@ -4,8 +4,9 @@
 //! waits for all, and the longest log counts. A voter of 0.2.0 does not tell whether it is from a backup too.
 
 use bytes::Bytes;
-use openraft::BasicNode;
+use openraft::{BasicNode, Membership};
 use parking_lot::Mutex;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -58,7 +59,7 @@ struct Answer {
 }
 
 impl Answer {
-    /// Only a voter's log can become the quorum's.
+    /// Another log can become the quorum's only if all voters are lost.
     fn is_voter(&self) -> bool {
         self.voters.contains_key(&self.member.node_id)
     }
@@ -184,8 +185,8 @@ impl Comparison {
         tracing::info!("no controller has newer metadata than this node's backup: the cluster goes on with them");
         // They would mix two histories.
         self.heard.lock().ahead.iter().for_each(|broker| self.network.contacts.knows_too_much(*broker));
-        if let Some(voters) = &outcome.voters {
-            let voters: Vec<BrokerId> = voters.keys().map(|member| member.node_id).collect();
+        if let Some(membership) = &outcome.membership {
+            let voters: Vec<BrokerId> = membership.voter_ids().map(|member| member.node_id).collect();
             tracing::warn!(?voters, "most voters of the backup are lost: the metadata quorum goes on with these");
         }
         outcome
@@ -266,7 +267,7 @@ impl Comparison {
                     "a decision: node {id} leads a metadata quorum that has less than this backup, and in which this node has no vote. To go on with the backup, start node {id} with a backup of its own or an empty folder. To go on without it, start this node with an empty folder"
                 ));
             }
-            return Ok(Outcome { floor: leader.last, term: next_term, voters: None, has_leader: true });
+            return Ok(Outcome { floor: leader.last, term: next_term, membership: None, has_leader: true });
         }
         // Of equal logs, this node's own is the last.
         let longest = all().filter(|answer| answer.is_voter()).max_by_key(|answer| answer.last);
@@ -279,8 +280,8 @@ impl Comparison {
         self.check_complete(&expected, answers, failures)?;
         let Some(floor) = longest.and_then(|longest| longest.last) else {
             return match own.last {
-                None => Ok(Outcome { floor: None, term: next_term, voters: None, has_leader: false }),
-                Some(_) => Err("a controller that has a vote and the metadata: this one had no vote. Restore the backup of a voter".to_owned()),
+                None => Ok(Outcome { floor: None, term: next_term, membership: None, has_leader: false }),
+                Some(last) => self.replace_lost_voters(last, next_term, answers, failures),
             };
         };
         if is_own && self.misses_voters {
@@ -299,7 +300,49 @@ impl Comparison {
         let voters = &longest.unwrap_or(&own).voters;
         let may_have_forgotten = 2 * voters.keys().filter(has_kept_log).count() < voters.len();
         let term = next_term.max(floor.leader_id.term + if may_have_forgotten { RESTORE_TERM_JUMP } else { TERM_JUMP });
-        Ok(Outcome { floor: Some(floor), term, voters: are_too_few.then_some(present), has_leader: false })
+        let membership = are_too_few.then(|| Membership::new(vec![present.keys().copied().collect()], present));
+        Ok(Outcome { floor: Some(floor), term, membership, has_leader: false })
+    }
+
+    /// This node had no vote, and no voter has a log. The observer with the longest one becomes the only voter.
+    fn replace_lost_voters(
+        &self,
+        last: LogId,
+        next_term: u64,
+        answers: &BTreeMap<BrokerId, Answer>,
+        failures: &BTreeMap<BrokerId, String>,
+    ) -> Result<Outcome, String> {
+        let own = self.own();
+        // A voter without a log may only lack its volume, so a person must give it up.
+        if !own.voters.keys().all(|id| self.left_out.contains(id)) {
+            let ids: BTreeSet<&BrokerId> = own.voters.keys().chain(&self.left_out).collect();
+            let ids = ids.into_iter().map(BrokerId::to_string).collect::<Vec<_>>().join(",");
+            return Err(format!(
+                "a controller that has a vote and the metadata: this one had no vote. Restore the backup of a voter. If the folders of all voters are lost for good, start this node with ottla.restore.without.nodes={ids}"
+            ));
+        }
+
+        let members = self.backup.membership.nodes().map(|(member, _)| member.node_id).collect();
+        self.check_complete(&members, answers, failures)?;
+        // All observers must choose the same one, or there would be two quorums.
+        let rank = |answer: &Answer| (answer.last, Reverse(answer.member.node_id));
+        if let Some(better) = answers.values().filter(|other| rank(other) > rank(&own)).max_by_key(|other| rank(other))
+        {
+            let id = better.member.node_id;
+            return Err(format!(
+                "node {id}, which has at least the metadata of this node. Start it from a backup of its own, with the same ottla.restore.without.nodes"
+            ));
+        }
+
+        // The other observers stay members, because they may know only the addresses of the lost voters.
+        let is_member = |answer: &&Answer| self.backup.membership.get_node(&answer.member).is_some();
+        let present = answers.values().filter(is_member).chain([&own]);
+        let nodes: BTreeMap<MemberId, BasicNode> =
+            present.map(|answer| (answer.member, BasicNode::new(&answer.address))).collect();
+        let membership = Some(Membership::new(vec![[own.member].into()], nodes));
+
+        let term = next_term.max(last.leader_id.term + RESTORE_TERM_JUMP);
+        Ok(Outcome { floor: Some(last), term, membership, has_leader: false })
     }
 
     fn check_complete(

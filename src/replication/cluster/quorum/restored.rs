@@ -8,7 +8,7 @@
 //! - an empty log, unless no other one is longer. An older backup may even be of another history, so nothing of it is kept.
 
 use openraft::raft::AppendEntriesRequest;
-use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Vote};
+use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership, Vote};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ pub(crate) fn forgotten_after(store: &dyn QuorumStorage) -> Result<Option<i64>, 
 pub struct Backup {
     pub(crate) last: Option<LogId>,
     pub(crate) term: u64,
-    pub(crate) membership: openraft::Membership<MemberId, BasicNode>,
+    pub(crate) membership: Membership<MemberId, BasicNode>,
     /// With all entries of the log, committed or not.
     pub image: Arc<MetadataImage>,
 }
@@ -83,7 +83,7 @@ impl Backup {
     /// # Errors
     /// When the store cannot be read, or has a format that this build does not know.
     pub fn read(store: &dyn QuorumStorage) -> Result<Self, ClusterError> {
-        let (mut last, mut membership, mut image) = (None, openraft::Membership::default(), MetadataImage::default());
+        let (mut last, mut membership, mut image) = (None, Membership::default(), MetadataImage::default());
         if let Some(snapshot) = store.snapshot().map_err(failed)? {
             let meta: SnapshotMeta = decode("a snapshot's description", &snapshot.description).map_err(failed)?;
             (last, membership) = (meta.last_log_id, meta.last_membership.membership().clone());
@@ -127,8 +127,8 @@ pub(crate) struct Outcome {
     pub floor: Option<LogId>,
     /// Higher than every term that anybody has told.
     pub term: u64,
-    /// The voters from now on, if too few of those in the log are left to elect a leader.
-    pub voters: Option<BTreeMap<MemberId, BasicNode>>,
+    /// The members from now on, if too few of the voters in the log are left to elect a leader.
+    pub membership: Option<Membership<MemberId, BasicNode>>,
     /// Whether the others have a leader. Then the quorum has forgotten nothing.
     pub has_leader: bool,
 }
@@ -140,7 +140,7 @@ pub(crate) fn conclude(
     backup: &Backup,
     outcome: Outcome,
 ) -> Result<(), ClusterError> {
-    let Outcome { floor, mut term, voters, has_leader } = outcome;
+    let Outcome { floor, mut term, membership, has_leader } = outcome;
     let mut writes = Vec::new();
     if backup.last != floor {
         writes.extend([QuorumWrite::Clear, QuorumWrite::Slot(QuorumSlot::Member, encode(&member).map_err(failed)?)]);
@@ -153,8 +153,7 @@ pub(crate) fn conclude(
     if goes_on_from_backup {
         writes.push(QuorumWrite::Slot(QuorumSlot::ForgottenAfter, encode(&backup.image.offset()).map_err(failed)?));
     }
-    if let (Some(voters), Some(last)) = (voters, floor) {
-        let membership = openraft::Membership::new(vec![voters.keys().copied().collect()], voters);
+    if let (Some(membership), Some(last)) = (membership, floor) {
         let log_id = LogId::new(CommittedLeaderId::new(term, member), last.index + 1);
         let entry = Entry { log_id, payload: EntryPayload::Membership(membership) };
         writes.push(QuorumWrite::Append { index: log_id.index, entry: encode(&entry).map_err(failed)? });
