@@ -114,11 +114,11 @@ impl Epochs {
     }
 
     /// Whether a record of this log's history can have this epoch at this offset. The copy of a compacted log knows no
-    /// epoch before its first batch.
+    /// epoch before its first batch, and Kafka's old message formats have -1.
     pub fn allows(&self, offset: i64, epoch: LeaderEpoch) -> bool {
         match self.epoch_at(offset) {
             Some(known) => known == epoch,
-            None => (0..=self.entries.first().map_or(0, |first| first.epoch)).contains(&epoch),
+            None => (-1..=self.entries.first().map_or(0, |first| first.epoch)).contains(&epoch),
         }
     }
 

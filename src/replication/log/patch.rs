@@ -45,6 +45,8 @@ pub struct Patch {
     pub replaces_compacted: bool,
     /// Whether added batches come from a replica whose log has matched this one.
     pub has_matching_source: bool,
+    /// Below this offset, added batches are committed where they come from.
+    pub source_committed_end: i64,
     /// Whether it adds only markers, and batches with tombstones.
     pub takes_only_deletions: bool,
     /// The same below this offset, except where bytes are damaged. Elsewhere compaction has removed the missing values.
@@ -138,6 +140,7 @@ impl PartitionLog {
             has_dropped: false,
             replaces_compacted: false,
             has_matching_source: false,
+            source_committed_end: 0,
             takes_only_deletions: false,
             keeps_gaps_below: 0,
             has_copied_holes_below: None,
@@ -412,8 +415,7 @@ impl Patch {
             if !self.takes_values_of(&header) && !header.attributes.is_control() && !has_tombstone(&view)? {
                 continue;
             }
-            // One leader writes each offset only once. So the same epoch means the same batch.
-            if !log.has_epoch_of(&header, self.has_matching_source)? || !self.is_epoch_certain(log, &header)? {
+            if !self.is_of_history(log, &header)? || !self.is_epoch_certain(log, &header)? {
                 added.differs = true;
                 continue;
             }
@@ -428,6 +430,17 @@ impl Patch {
             }
         }
         Ok(added)
+    }
+
+    /// One leader writes each offset only once. So the same epoch means the same batch.
+    fn is_of_history(&self, log: &PartitionLog, header: &BatchHeader) -> Result<bool, LogError> {
+        let offset = header.last_offset();
+        if header.leader_epoch >= 0 || offset < log.start_offset() {
+            return log.has_epoch_of(header, self.has_matching_source);
+        }
+
+        // One of Kafka's old messages has no epoch. If it is not committed, it may be a failed write of a former leader.
+        Ok(self.has_matching_source || (offset < self.source_committed_end && log.epoch_at(offset)?.is_none()))
     }
 
     fn takes_values_of(&self, header: &BatchHeader) -> bool {

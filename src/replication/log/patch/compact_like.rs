@@ -83,6 +83,8 @@ impl Patch {
         }
 
         if has_new_tombstones {
+            // The comparison has found the same history at these offsets.
+            self.source_committed_end = self.offsets.end;
             self.add(log, &wanted.into(), aborted)?;
         }
         Ok(())
