@@ -134,7 +134,31 @@ impl Comparison<'_> {
         if committed == end_offset || self.compare_before(end_offset).await? == Proof::EqualBelow(end_offset) {
             return Ok(Finding::Nothing);
         }
-        Ok(Finding::UnconfirmedFrom(self.equal_end(end_offset).await?.max(committed)))
+
+        let offset = self.equal_end(end_offset).await?.max(committed);
+        self.check_leader_can_read(offset..end_offset).await?;
+        Ok(Finding::UnconfirmedFrom(offset))
+    }
+
+    /// Otherwise this replica may have the only copy of acknowledged records at these offsets.
+    async fn check_leader_can_read(&self, mut offsets: Range<i64>) -> Result<(), Stop> {
+        static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
+
+        while !offsets.is_empty() {
+            let answer = self.ask(offsets.start, -1).await?;
+            if answer.error_code == ResponseError::CorruptMessage.code() {
+                let id = self.partition.id();
+                if LOG_LIMIT.pass(&id).is_some() {
+                    warn!(topic = %self.partition.topic(), partition = id.partition, offset = offsets.start, "this replica has records without leader epochs that are damaged on its leader. It keeps them, and does not follow until the leader is mended or repaired");
+                }
+                return Err(Stop::AskAgain);
+            }
+
+            let records = answer.records.unwrap_or_default();
+            let Some(last_offset) = parse(&records).last().map(|last| last.header.last_offset()) else { break };
+            offsets.start = last_offset.max(offsets.start).saturating_add(1);
+        }
+        Ok(())
     }
 
     /// The end of the last batch before the logs differ.
@@ -153,7 +177,11 @@ impl Comparison<'_> {
             }
         }
 
-        let own = self.own_batches(equal_end..self.partition.log().end_offset()).await??;
+        let own = match self.own_batches(equal_end..self.partition.log().end_offset()).await? {
+            // Nothing has proved an offset within this run, so it begins at `equal_end`.
+            Err(error) if error.is_damage() => Vec::new(),
+            own => own?,
+        };
         Ok(parse(&own).first().map_or(equal_end, |batch| batch.header.base_offset.min(equal_end)))
     }
 

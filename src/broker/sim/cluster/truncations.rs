@@ -6,7 +6,11 @@ use crate::cluster::decide::brokers::fence;
 use crate::cluster::decide::elections::elect_unclean;
 use crate::cluster::decide::log_ends::LogEnds;
 use crate::protocol::batch_builder::BatchBuilder;
-use crate::store::{Durability, LogStore, StateKind, StateRow, Write};
+use crate::sim::memory_store::Fault;
+use crate::store::{Durability, LogStore, NewRun, ReadRequest, Replacement, RunInfo, StateKind, StateRow, Write};
+
+/// In a batch's header. Its checksum does not cover them.
+const LEADER_EPOCH_BYTES: std::ops::Range<usize> = 12..16;
 
 /// Afterwards only this broker runs.
 pub(super) async fn elect_alone(world: &mut World, elected: BrokerId) {
@@ -39,6 +43,10 @@ pub(super) async fn elect_alone(world: &mut World, elected: BrokerId) {
 
 async fn write_alone(leader: &Partition, mut builder: BatchBuilder) {
     builder.add(1, Some(b"key"), Some(b"value"), &[]);
+    append_alone(leader, builder).await;
+}
+
+async fn append_alone(leader: &Partition, builder: BatchBuilder) {
     let batch = builder.build().expect("a batch");
     let info = BatchInfo::new(0, &BatchView::parse(&batch).expect("a batch").header, None);
 
@@ -85,6 +93,23 @@ fn a_follower_never_opens_a_transaction_that_only_its_leader_has() {
 /// As a stopped broker's log of Kafka's old message formats.
 fn remove_epochs(world: &World, id: BrokerId) {
     let stored = world.stored(id, 0).expect("a replica");
+    for run in stored.runs() {
+        let (local_id, from_offset, end_offset) = (stored.local_id, run.base_offset, run.last_offset + 1);
+        let request = ReadRequest { local_id, from_offset, end_offset, max_bytes: 1, most_bytes: usize::MAX };
+        let bytes = now(stored.disk.read(request)).expect("a run")[0].pieces.concat();
+        let batches = Batches::new(&bytes).flat_map(|batch| {
+            let mut bytes = batch.expect("a batch").bytes.to_vec();
+            bytes[LEADER_EPOCH_BYTES].copy_from_slice(&(-1_i32).to_be_bytes());
+            bytes
+        });
+
+        let RunInfo { base_offset, last_offset, max_timestamp_ms, .. } = run;
+        let runs = vec![NewRun { base_offset, last_offset, max_timestamp_ms, batches: batches.collect() }];
+        let replaced = stored.disk.replace(Replacement { local_id, replaced: vec![run], runs, state: Vec::new() });
+        stored.disk.settle();
+        now(replaced).expect("replaced");
+    }
+
     let rows = stored.disk.state(stored.local_id, StateKind::LeaderEpoch).expect("rows");
     let state = rows.into_iter().map(|(key, _)| StateRow { kind: StateKind::LeaderEpoch, key, value: None }).collect();
 
@@ -131,4 +156,67 @@ async fn a_log_without_epochs_keeps_acknowledged_records_above_its_high_watermar
 
     check_all_have(&mut world, "key", Some("acknowledged")).await;
     assert_eq!(replica(&world, follower).log().truncations(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_without_epochs_drops_committed_records_after_an_unclean_election() {
+    let mut world = World::new(1).await;
+    world.heal().await;
+    write(&world, "key", Some("common")).await;
+
+    let [first, second, behind] = roles(&world);
+    world.seen.lock().is_unclean = true;
+    world.stop(behind).await;
+    world.quorum.up(behind).await;
+    for _ in 0..3 {
+        write(&world, "key", Some("lost")).await;
+    }
+    sleep(SETTLED).await;
+    for id in [second, first] {
+        world.stop(id).await;
+        remove_epochs(&world, id);
+    }
+    world.quorum.down(behind).await;
+
+    elect_alone(&mut world, behind).await;
+    for _ in 0..5 {
+        let mut builder = BatchBuilder::default();
+        builder.add(1, Some(b"later"), Some(b"kept"), &[]);
+        append_alone(&replica(&world, behind), builder).await;
+    }
+
+    check_all_have(&mut world, "key", Some("common")).await;
+}
+
+#[test]
+fn logs_without_epochs_keep_what_one_of_them_cannot_read() {
+    for damaged_id in BROKERS {
+        let found = archives::finding_in(1, async {
+            let mut world = World::new(1).await;
+            world.heal().await;
+            write(&world, "key", Some("acknowledged")).await;
+
+            // As at the swap, all brokers start together, and the followers' high watermarks are old.
+            for id in BROKERS {
+                world.kill(id).await;
+                remove_epochs(&world, id);
+            }
+            let damaged = world.stored(damaged_id, 0).expect("a replica");
+            damaged.disk.spoil(damaged.local_id, 0, Fault::BadSector);
+
+            for id in BROKERS {
+                world.start(id).await;
+            }
+            sleep(SETTLED).await;
+            for id in BROKERS.into_iter().filter(|id| *id != damaged_id) {
+                assert_eq!(replica(&world, id).log().truncations(), 0, "{id} has dropped an intact copy");
+            }
+
+            // A damaged leader cannot tell their copies from failed writes.
+            if roles(&world)[0] != damaged_id {
+                check_all_have(&mut world, "key", Some("acknowledged")).await;
+            }
+        });
+        assert_eq!(found, None, "damage on {damaged_id}");
+    }
 }

@@ -12,13 +12,15 @@ pub(super) fn compare(one: &BatchView<'_>, other: &BatchView<'_>) -> Proof {
     let overlap = first.base_offset <= second.last_offset() && second.base_offset <= first.last_offset();
     let are_equal = first.base_offset == second.base_offset && first.crc == second.crc;
     // Each replica has converted Kafka's old messages by itself, with the epochs that it knew.
-    let fit_epochs =
-        first.leader_epoch == second.leader_epoch || (are_equal && first.leader_epoch.min(second.leader_epoch) < 0);
+    let lacks_epoch = first.leader_epoch.min(second.leader_epoch) < 0;
+    let fit_epochs = first.leader_epoch == second.leader_epoch || lacks_epoch;
     if !overlap || !fit_epochs || !headers.into_iter().all(has_original_records) {
         return Proof::Nothing;
     }
 
-    if headers.into_iter().all(is_as_produced) {
+    // Kafka's compaction gives an old message new borders, so it still looks as produced. Then only the records tell.
+    let has_same_borders = (first.base_offset, first.last_offset()) == (second.base_offset, second.last_offset());
+    if headers.into_iter().all(is_as_produced) && (has_same_borders || !lacks_epoch) {
         return if are_equal { Proof::EqualBelow(first.last_offset() + 1) } else { Proof::Different };
     }
 
@@ -105,6 +107,30 @@ mod tests {
 
         assert_eq!(judge(&marker, &marker), Proof::Nothing);
         assert_eq!(judge(&marker, &EndMarker { coordinator_epoch: 1, ..COMMIT }.encode(5).unwrap()), Proof::Nothing);
+    }
+
+    fn batch(base_offset: i64, leader_epoch: i32, values: &[&str]) -> BytesMut {
+        let mut builder = BatchBuilder::default();
+        for value in values {
+            builder.add(5, None, Some(value.as_bytes()), &[]);
+        }
+
+        let mut batch = builder.build().unwrap();
+        batch[..8].copy_from_slice(&base_offset.to_be_bytes());
+        batch[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
+        batch
+    }
+
+    #[test]
+    fn a_batch_without_an_epoch_is_compared_with_any_other() {
+        let old = batch(10, -1, &["a", "b"]);
+        for epoch in [-1, 3] {
+            assert_eq!(judge(&old, &batch(10, epoch, &["a", "b"])), Proof::EqualBelow(12));
+            assert_eq!(judge(&old, &batch(10, epoch, &["a", "other"])), Proof::Different);
+            assert_eq!(judge(&old, &batch(11, epoch, &["other"])), Proof::Different);
+            assert_eq!(judge(&old, &batch(11, epoch, &["b"])), Proof::Nothing, "it may be compacted");
+        }
+        assert_eq!(judge(&batch(10, 2, &["a"]), &batch(10, 3, &["other"])), Proof::Nothing);
     }
 
     #[test]

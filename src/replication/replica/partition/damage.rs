@@ -633,7 +633,9 @@ impl Partition {
         if lacks_values {
             patch.keep_only_complete_batches();
         }
-        let is_partial = has_holes || lacks_values || !is_intact || from_offset < self.log.start_offset();
+        // A comparison must tell damage, which the other replica may mend, from records that are given up.
+        let may_lack_more = max_bytes != COMPARES && (has_holes || from_offset < self.log.start_offset());
+        let is_partial = !is_intact || lacks_values || may_lack_more;
         let (batches, aborted) = patch.offer(&self.log)?;
         let aborted = aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect();
         Ok(Offer { batches, aborted, is_partial, ..Offer::default() })
