@@ -165,3 +165,22 @@ def test_commands_refuse_the_folders_of_several_brokers(tmp_path: pathlib.Path) 
     ottla("adopt", "--finish", str(first))
     assert f"does not serve {twin}" in ottla("adopt", "--finish", str(first), str(twin), code=2)
     assert list(twin.glob("plain-0/*.log"))
+
+
+def test_a_folder_that_returns_after_a_forced_finish_can_be_finished(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3", tmp_path) as site:
+        with site.ottla():
+            expected = content.observe(site.bootstrap)
+        finished, returned = site.node.folders
+        away = returned.rename(tmp_path / "away")
+        ottla("adopt", "--finish", "--force", str(finished))
+
+        # A new segment looks as if Kafka had run.
+        (away / f"again-0/{10**6:020}.log").touch()
+        away.rename(returned)
+        assert f"`ottla adopt --keep ottla --force {returned}`" in site.node.adopt("--finish", code=2)
+
+        ottla("adopt", "--keep", "ottla", "--force", str(returned))
+        site.node.adopt("--finish")
+        with site.ottla():
+            assert content.observe(site.bootstrap) == expected
