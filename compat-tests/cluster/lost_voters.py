@@ -41,10 +41,13 @@ def test_the_second_of_two_nodes_goes_on_without_the_disk_of_the_voter() -> None
         ready(observer.start())
         elect(observer)
         write(observer, "records", "after")
-        observer.tool("cluster", "unregister", "--id", 1)
 
         voter.empty()
+        voter.settings["node.id"] = 1
         ready(voter.start("--join", observer.bootstrap))
+        eventually("both have all records", lambda: observer.replicas("records", "Isr") == [{1, 2}])
+        assert "a metadata quorum of its own" not in observer.log
+
         observer.kill()
         ready(observer.start())
         assert [read(voter, "records", name) for name in ("before", "after")] == [RECORDS] * 2

@@ -194,7 +194,7 @@ impl Founder {
         // All voters that it knows have answered, and none of them has a log.
         let informed = seen.informed?;
         Some(format!(
-            "this cluster's metadata, which its controllers have lost. Node {informed} still knows them. Bring back the controllers' folders; or, to begin again without topics, stop all brokers until the controllers are ready, and delete {QUORUM_ID_FILE} in their log directories"
+            "this cluster's metadata, which its controllers have lost. Node {informed} still knows them. If it has taken over as the voter, empty this node's folders, and start it with --join and the address of that node. Otherwise bring back the controllers' folders; or, to begin again without topics, stop all brokers until the controllers are ready, and delete {QUORUM_ID_FILE} in their log directories"
         ))
     }
 
@@ -318,12 +318,14 @@ impl Founder {
     async fn warn_of_neighbours(&self) -> bool {
         // Without an address, so that nobody takes it up.
         let met = self.introduce(true, String::new()).await;
-        if met.is_there_a_quorum {
+        // One that has joined this quorum meanwhile has a log, too.
+        let has_neighbour = met.is_there_a_quorum && self.members().is_empty();
+        if has_neighbour {
             tracing::error!(
                 "this node has a metadata quorum of its own, but the other controllers in its configuration are in another one. Compare their topics with this node's. If theirs are the right ones, stop this node, move its folder quorum/ to a safe place, and start it again"
             );
         }
-        met.is_there_a_quorum
+        has_neighbour
     }
 
     /// The other members of the quorum, as its log has them.
