@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
@@ -99,10 +100,13 @@ pub(super) fn lock(path: &Path) -> Result<File, OpenError> {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let pid = std::fs::read_to_string(&lock_path).unwrap_or_default();
-            let holder = match pid.trim() {
+            let mut holder = match pid.trim() {
                 "" => String::new(),
                 pid => format!(" (process {pid})"),
             };
+            if file.metadata().is_ok_and(|lock| lock.nlink() > 1) {
+                holder += ", perhaps in a copy by hard links, which shares the files LOCK until you delete them there";
+            }
             return Err(OpenError::InUse { path: path.to_owned(), holder });
         }
         Err(error) => return Err(failed(error.into())),
