@@ -57,6 +57,10 @@ pub(super) const ASKS_IF_COMPACTED: i32 = 4;
 /// In the same place: it wants no records, but an error unless all transactions up to its offset have ended there.
 pub(super) const ASKS_IF_STABLE: i32 = 5;
 
+/// In the same place: it wants records, also what is left of compacted batches. A refill can use those of a replica that may
+/// lack values, because it asks the other replicas for more.
+pub(super) const ASKS_FOR_REFILL: i32 = PATCH_BYTES as i32 + 1;
+
 /// So many partitions are mended at the same time.
 const AT_ONCE: usize = 4;
 /// The pause between two attempts. It doubles, up to the second value.
@@ -701,13 +705,17 @@ impl<'a> Attempt<'a> {
 
     /// `None` if the replica does not answer.
     async fn fetch(&mut self, source: BrokerId, offset: i64, last_epoch: LeaderEpoch) -> Option<PartitionData> {
-        // The leader's answer counts more, so it must still lead.
-        let leader_epoch = if source == self.state.leader { self.state.leader_epoch } else { -1 };
+        // The leader's answer counts more, so it must still lead. And a replica that has not heard of a rewind yet would
+        // take the gaps of its own compaction for final.
+        let needs_same_epoch =
+            source == self.state.leader || (self.is_compacted && self.partition.was_rewound_after(0));
+        let leader_epoch = if needs_same_epoch { self.state.leader_epoch } else { -1 };
+        let max_bytes = if self.partition.is_refilling().ok()? { ASKS_FOR_REFILL } else { PATCH_BYTES as i32 };
         let wanted = FetchPartition::default()
             .with_current_leader_epoch(leader_epoch)
             .with_fetch_offset(offset)
             .with_last_fetched_epoch(last_epoch)
-            .with_partition_max_bytes(PATCH_BYTES as i32);
+            .with_partition_max_bytes(max_bytes);
         self.connections.fetch(source, wanted).await
     }
 }

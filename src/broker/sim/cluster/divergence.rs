@@ -469,6 +469,35 @@ fn the_compaction_of_a_lost_history_does_not_prove_that_damaged_records_are_gone
     });
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_refill_takes_what_is_left_of_a_batch_after_a_second_unclean_election() {
+    let mut world = World::new(1).await;
+    world.heal().await;
+    super::compacted::set_policy(&world, "compact").await;
+    begin_batch(&world, &["replaced", "key"], Some("acknowledged")).done().await.expect("acknowledged");
+    // A log that has removed a tombstone counts as a copy, and is refilled too.
+    write(&world, "replaced", None).await;
+    write(&world, "last", Some("stays")).await;
+    sleep(SETTLED).await;
+    for id in BROKERS {
+        compact_replica(&replica(&world, id)).await;
+    }
+
+    let roles @ [old_leader, other, _] = compact_while_one_is_behind(&mut world).await;
+    sleep(SETTLED).await;
+    compact_replica(&replica(&world, other)).await;
+    elect_the_one_behind(&mut world, roles).await;
+
+    // It has dropped the lost value, and has not got the one before it back yet.
+    world.start(old_leader).await;
+    let returned = || world.processes.lock()[&old_leader].replicas.partition(world.topic_id, 0);
+    until(|| returned().is_some_and(|partition| partition.log().truncations() > 0)).await;
+    super::truncations::elect_alone(&mut world, old_leader).await;
+    assert_eq!(newest(&replica(&world, old_leader), "key"), None);
+
+    check_all_have(&mut world, "key", Some("acknowledged")).await;
+}
+
 /// The second broker copies the compacted log anew, but not its newest record.
 async fn leave_unfinished_copy(world: &mut World, [_, copy, _]: [BrokerId; 3]) {
     world.seen.lock().is_unclean = true;

@@ -17,7 +17,7 @@ use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, remove_range};
 use crate::replica::comparison::{COMPARED_OFFSETS, COMPARES};
 use crate::replica::gathered::Gathered;
-use crate::replica::mender::{ASKS_IF_CLEAN, ASKS_IF_COMPACTED, ASKS_IF_STABLE, WHOLE_LOG_ONLY};
+use crate::replica::mender::{ASKS_FOR_REFILL, ASKS_IF_CLEAN, ASKS_IF_COMPACTED, ASKS_IF_STABLE, WHOLE_LOG_ONLY};
 use crate::store::StoreError;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
@@ -630,7 +630,7 @@ impl Partition {
         }
         let is_intact = patch.narrow(from_offset.max(start));
         let lacks_values = max_bytes != COMPARES && self.may_lack_values()?;
-        if lacks_values {
+        if lacks_values && max_bytes != ASKS_FOR_REFILL {
             patch.keep_only_complete_batches();
         }
         // A comparison must tell damage, which the other replica may mend, from records that are given up.
