@@ -45,7 +45,7 @@ pub struct Patch {
     pub replaces_compacted: bool,
     /// Whether added batches come from a replica whose log has matched this one.
     pub has_matching_source: bool,
-    /// Below this offset, added batches are committed where they come from.
+    /// Below this offset, added batches are committed where they come from, and no rewind has taken that back.
     pub source_committed_end: i64,
     /// Whether it adds only markers, and batches with tombstones.
     pub takes_only_deletions: bool,
@@ -268,7 +268,8 @@ impl Patch {
         let start_offset = log.start_offset();
         let is_deleted = |header: &BatchHeader| header.last_offset() < start_offset;
         let Remains { intact, unknown, unplaced } = Remains::of(&bytes, run, |header| {
-            is_deleted(header) || epochs.allows(header.last_offset(), header.leader_epoch)
+            // Old messages can follow batches with an epoch, if somebody has lowered `message.format.version`.
+            is_deleted(header) || header.leader_epoch == -1 || epochs.allows(header.last_offset(), header.leader_epoch)
         });
 
         let live = intact.into_iter().filter(|batch| !is_deleted(&batch.header));
@@ -391,6 +392,7 @@ impl Patch {
         let mut later = aborted.to_vec();
         later.sort_unstable_by_key(|(_, first_offset)| std::cmp::Reverse(*first_offset));
         let mut aborting = HashSet::new();
+        let common_end = self.source_committed_end.max(self.end_of_equal_batches(records));
         for view in Batches::new(records) {
             let view = view?;
             view.check_crc()?;
@@ -415,7 +417,7 @@ impl Patch {
             if !self.takes_values_of(&header) && !header.attributes.is_control() && !has_tombstone(&view)? {
                 continue;
             }
-            if !self.is_of_history(log, &header)? || !self.is_epoch_certain(log, &header)? {
+            if !self.is_of_history(log, &header, common_end)? || !self.is_epoch_certain(log, &header)? {
                 added.differs = true;
                 continue;
             }
@@ -432,15 +434,26 @@ impl Patch {
         Ok(added)
     }
 
-    /// One leader writes each offset only once. So the same epoch means the same batch.
-    fn is_of_history(&self, log: &PartitionLog, header: &BatchHeader) -> Result<bool, LogError> {
+    /// Logs that have diverged do not meet again. So both have one history up to the last batch that they share.
+    fn end_of_equal_batches(&self, records: &Bytes) -> i64 {
+        let is_equal = |header: &BatchHeader| {
+            let own = self.batches.get(&header.base_offset);
+            own.is_some_and(|own| own.has_data() && own.header.crc == header.crc)
+        };
+        let headers = Batches::new(records).map_while(Result::ok).map(|view| view.header);
+        headers.filter(is_equal).last().map_or(0, |header| header.last_offset() + 1)
+    }
+
+    /// One leader writes each offset only once. So the same epoch means the same batch. Below `common_end`, the source is
+    /// known to have this log's history.
+    fn is_of_history(&self, log: &PartitionLog, header: &BatchHeader, common_end: i64) -> Result<bool, LogError> {
         let offset = header.last_offset();
         if header.leader_epoch >= 0 || offset < log.start_offset() {
             return log.has_epoch_of(header, self.has_matching_source);
         }
 
-        // One of Kafka's old messages has no epoch. If it is not committed, it may be a failed write of a former leader.
-        Ok(self.has_matching_source || (offset < self.source_committed_end && log.epoch_at(offset)?.is_none()))
+        // One of Kafka's old messages has no epoch, so it could be a failed write of a former leader.
+        Ok(self.has_matching_source || offset < common_end)
     }
 
     fn takes_values_of(&self, header: &BatchHeader) -> bool {

@@ -637,7 +637,7 @@ impl<'a> Attempt<'a> {
                 }
                 Some(_) => return Ok(Answer::Silent),
             }
-            patch.source_committed_end = data.high_watermark;
+            patch.source_committed_end = if self.partition.was_rewound_after(0) { 0 } else { data.high_watermark };
             let added = match patch.add(self.partition.log(), &records, &aborted_in(&data)) {
                 Err(LogError::Batch(_)) => return Ok(Answer::Silent),
                 added => added?,

@@ -100,7 +100,7 @@ impl Patch {
 }
 
 impl Batch {
-    fn has_data(&self) -> bool {
+    pub(super) fn has_data(&self) -> bool {
         self.header.record_count > 0 && !self.header.attributes.is_control()
     }
 

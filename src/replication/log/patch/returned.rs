@@ -14,7 +14,7 @@ impl Patch {
         // A stand-in that was made here only repeats the log's guess.
         let next = self.batches.range(header.base_offset..).find(|(_, batch)| !batch.is_stand_in());
         let behind = next.map_or(end_offset - 1, |(base_offset, _)| *base_offset);
-        Ok(log.epoch_at(behind)?.unwrap_or(0) == header.leader_epoch.max(0))
+        Ok(header.leader_epoch < 0 || log.epoch_at(behind)?.unwrap_or(0) == header.leader_epoch)
     }
 
     /// Whether a committed transaction may have no marker because of what was added since `before`: it has new records,

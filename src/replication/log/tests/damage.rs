@@ -334,6 +334,31 @@ async fn a_longer_batch_of_another_leader_does_not_show_that_offsets_are_empty()
     assert!(patch.add(&damaged.log, &all_batches(&diverged.log).await, &[]).expect("batches").differs);
 }
 
+/// As Kafka's old messages: one batch for each timestamp, and no leader epoch.
+fn without_epochs(timestamps: &[i64]) -> Fixture {
+    let fixture = fixture();
+    for timestamp in timestamps {
+        append_in_epoch(&fixture.log, &plain(&[*timestamp]), -1).expect("appended");
+    }
+    fixture
+}
+
+#[tokio::test]
+async fn an_old_message_is_taken_only_if_it_is_committed_or_an_equal_one_follows() {
+    for (source, committed_end, is_taken) in [([1, 2, 3], 0, true), ([1, 8, 9], 1, false), ([1, 2, 9], 2, true)] {
+        let (damaged, source) = (fixture(), without_epochs(&source));
+        copy(&without_epochs(&[1, 2, 3]).log, &damaged.log).await;
+        let middle = all_batches(&damaged.log).await.len() / 2;
+        damaged.store.spoil(damaged.log.place().local_id, 0, Fault::Byte(middle));
+
+        let mut patch = damaged.log.begin_patch(0..3, PATCH_RUNS).await.expect("a patch");
+        assert_eq!(patch.first_missing(0), Some(1));
+        patch.source_committed_end = committed_end;
+        patch.add(&damaged.log, &all_batches(&source.log).await, &[]).expect("batches");
+        assert_eq!(patch.first_missing(1).is_none(), is_taken, "committed below {committed_end}");
+    }
+}
+
 #[tokio::test]
 async fn a_batch_replaces_a_stand_in_at_the_end_of_the_run_before() {
     let source = fixture();
