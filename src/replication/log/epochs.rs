@@ -129,6 +129,14 @@ impl Epochs {
         let differs = |&offset: &i64| self.epoch_at(offset).zip(other.epoch_at(offset)).is_some_and(|(a, b)| a != b);
         places.filter(differs).min()
     }
+
+    /// The first of these offsets at which the other has a later epoch than all of these. After a rewind, that shows
+    /// another history also where this log has no epoch.
+    pub fn first_unseen(&self, other: &Self, offsets: Range<i64>) -> Option<i64> {
+        let latest_epoch = self.latest().map_or(0, |latest| latest.epoch);
+        let unseen = other.entries.iter().find(|entry| entry.epoch > latest_epoch)?;
+        Some(unseen.start_offset.max(offsets.start)).filter(|offset| offsets.contains(offset))
+    }
 }
 
 impl EpochEntry {

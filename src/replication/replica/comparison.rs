@@ -124,11 +124,21 @@ impl Comparison<'_> {
         let log = self.partition.log();
         let end_offset = log.end_offset();
         // Only a question with an epoch is refused by a leader that has restarted, and may lack records.
-        self.ask(end_offset, 0).await?;
+        let diverging = self.ask(end_offset, 0).await?.diverging_epoch;
 
         let committed = self.partition.high_watermark().max(log.start_offset()).min(end_offset);
-        if self.compare_before(committed).await? == Proof::Different {
+        let proof = self.compare_before(committed).await?;
+        if proof == Proof::Different {
             return self.equal_end(committed).await.map(Finding::ForkedAt);
+        }
+
+        // The leader may have compacted or evicted all that would show the difference. Then only its epochs tell.
+        let has_epochs_from = (diverging.epoch >= 0).then_some(diverging.end_offset.max(log.start_offset()));
+        if let Some(offset) = has_epochs_from.filter(|offset| *offset < committed)
+            && proof <= Proof::EqualBelow(offset)
+            && self.partition.has_missed_rewind()
+        {
+            return self.start_of_batch(offset).await.map(Finding::ForkedAt);
         }
 
         if committed == end_offset || self.compare_before(end_offset).await? == Proof::EqualBelow(end_offset) {
@@ -177,12 +187,16 @@ impl Comparison<'_> {
             }
         }
 
-        let own = match self.own_batches(equal_end..self.partition.log().end_offset()).await? {
-            // Nothing has proved an offset within this run, so it begins at `equal_end`.
+        self.start_of_batch(equal_end).await
+    }
+
+    async fn start_of_batch(&self, offset: i64) -> Result<i64, Stop> {
+        let own = match self.own_batches(offset..self.partition.log().end_offset()).await? {
+            // Otherwise this replica would never follow again.
             Err(error) if error.is_damage() => Vec::new(),
             own => own?,
         };
-        Ok(parse(&own).first().map_or(equal_end, |batch| batch.header.base_offset.min(equal_end)))
+        Ok(parse(&own).first().map_or(offset, |batch| batch.header.base_offset.min(offset)))
     }
 
     async fn compare_before(&self, end_offset: i64) -> Result<Proof, Stop> {

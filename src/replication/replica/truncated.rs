@@ -94,13 +94,15 @@ pub(crate) async fn save_unarchived<'a>(
     let log = partition.log();
     let own_epochs = log.epochs()?;
     let start_offset = archived.start.max(log.start_offset());
-    let has_missed_rewind = own_epochs.latest().is_some_and(|latest| partition.was_rewound_after(latest.epoch));
+    let has_missed_rewind = partition.was_rewound_after(own_epochs.latest().map_or(0, |latest| latest.epoch));
 
     let mut cut = if has_missed_rewind && epochs.epoch_at(start_offset).is_none() {
         // The footer with the epochs is lost.
         start_offset
     } else {
-        own_epochs.first_difference(epochs, start_offset..archived.end).unwrap_or(archived.end)
+        let unseen = own_epochs.first_unseen(epochs, start_offset..archived.end).filter(|_| has_missed_rewind);
+        let difference = own_epochs.first_difference(epochs, start_offset..archived.end);
+        difference.into_iter().chain(unseen).min().unwrap_or(archived.end)
     };
     if has_missed_rewind && cut.min(log.end_offset()) <= archived.start {
         // The logs may differ below the archive's start, too.

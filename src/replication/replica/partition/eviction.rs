@@ -348,7 +348,11 @@ impl Partition {
     /// After an unclean election, a segment can have this log's offsets without having its records.
     fn has_other_records(&self, chain: &Chain, segment: &Segment, footer: &Footer) -> bool {
         let shared = segment.base_offset.max(self.log.start_offset())..segment.end_offset.min(self.log.end_offset());
-        let agrees = |own: Epochs| own.first_difference(&Epochs::from_starts(&footer.epochs), shared).is_none();
+        let archived = Epochs::from_starts(&footer.epochs);
+        let agrees = |own: Epochs| {
+            let unseen = own.first_unseen(&archived, shared.clone()).filter(|_| self.has_missed_rewind());
+            own.first_difference(&archived, shared.clone()).or(unseen).is_none()
+        };
         self.may_diverge_from(chain) && !self.log.epochs().is_ok_and(agrees)
     }
 
