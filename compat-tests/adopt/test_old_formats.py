@@ -1,5 +1,6 @@
 """Kafka's message formats from before 0.11 have no leader epochs. Their records must be as safe as all others."""
 
+import functools
 import json
 import pathlib
 import shutil
@@ -77,7 +78,7 @@ def test_damaged_messages_come_back_from_other_replicas(is_repaired: bool, tmp_p
 def start(*nodes: Node) -> list[Process]:
     processes = [node.spawn_ottla() for node in nodes]
     for node, process in zip(nodes, processes, strict=True):
-        process.wait_for("it serves", lambda node=node: brokers.serves(node.port))
+        process.wait_for("it serves", functools.partial(brokers.serves, node.port))
     return processes
 
 
