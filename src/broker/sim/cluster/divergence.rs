@@ -469,9 +469,9 @@ fn the_compaction_of_a_lost_history_does_not_prove_that_damaged_records_are_gone
     });
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_refill_takes_what_is_left_of_a_batch_after_a_second_unclean_election() {
-    let mut world = World::new(1).await;
+/// Returns whether the second election has come before the refill. That depends on the order of messages.
+async fn elect_during_refill(seed: u64) -> bool {
+    let mut world = World::new(seed).await;
     world.heal().await;
     super::compacted::set_policy(&world, "compact").await;
     begin_batch(&world, &["replaced", "key"], Some("acknowledged")).done().await.expect("acknowledged");
@@ -488,14 +488,27 @@ async fn a_refill_takes_what_is_left_of_a_batch_after_a_second_unclean_election(
     compact_replica(&replica(&world, other)).await;
     elect_the_one_behind(&mut world, roles).await;
 
-    // It has dropped the lost value, and has not got the one before it back yet.
     world.start(old_leader).await;
     let returned = || world.processes.lock()[&old_leader].replicas.partition(world.topic_id, 0);
     until(|| returned().is_some_and(|partition| partition.log().truncations() > 0)).await;
     super::truncations::elect_alone(&mut world, old_leader).await;
-    assert_eq!(newest(&replica(&world, old_leader), "key"), None);
+    let lacks_value = newest(&replica(&world, old_leader), "key").is_none();
 
     check_all_have(&mut world, "key", Some("acknowledged")).await;
+    for id in BROKERS {
+        world.kill(id).await;
+    }
+    lacks_value
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refill_takes_what_is_left_of_a_batch_after_a_second_unclean_election() {
+    for seed in 0..20 {
+        if elect_during_refill(seed).await {
+            return;
+        }
+    }
+    panic!("the refill was always faster than the election");
 }
 
 /// The second broker copies the compacted log anew, but not its newest record.
