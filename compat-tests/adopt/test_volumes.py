@@ -213,6 +213,12 @@ def test_the_only_user_that_kafka_has_had_stays_deleted(tmp_path: pathlib.Path, 
 
         for name, value in {"OTTLA_IMAGE": "bitnami", "KAFKA_CLIENT_USERS": "gone", "KAFKA_CLIENT_PASSWORDS": "old"}.items():
             monkeypatch.setenv(name, value)
+        formatted = site.node.folders[0] / f"__cluster_metadata-0/{0:020}-{0:010}.checkpoint"
+        intact = formatted.read_bytes()
+        formatted.write_bytes(intact[:-1])
+        assert f"cannot read {formatted}, which names the first SCRAM users" in site.node.refusal()
+
+        formatted.write_bytes(intact)
         with site.ottla():
             assert "'gone'" not in tool(site, "configs", "--describe", "--entity-type", "users")
 

@@ -63,8 +63,11 @@ pub(super) fn find(folders: &[Folder]) -> Result<Metadata, AdoptError> {
 fn first_users(log_dir: &Path) -> Result<Vec<(String, ScramHash)>, AdoptError> {
     let mut replay = Replay::default();
     for path in [log_dir.join(BOOTSTRAP), log_dir.join(LOG).join(FIRST_SNAPSHOT)] {
-        if path.may_be_there() {
-            read_file(&path, 0, false, |batch| apply(&mut replay, batch, 0))?;
+        if path.may_be_there() && read_file(&path, 0, false, |batch| apply(&mut replay, batch, 0)).is_err() {
+            return refuse(format!(
+                "cannot read {}, which names the first SCRAM users of this cluster. Copy it from another controller. Or move it away, and remove deleted users from the container's variables",
+                path.display()
+            ));
         }
     }
     Ok(replay.finish().users.into_keys().collect())
