@@ -17,6 +17,17 @@ def restore_in_place(machine: Machine) -> None:
     shutil.copytree(machine.folder / "backup", log_dirs(machine)[0])
 
 
+def lose_voter(voter: Machine, observer: Machine) -> None:
+    """Both have the records `before`. The observer is then ready to start from its backup."""
+    ready(voter.start("--cluster"))
+    ready(observer.start("--join", voter.bootstrap))
+    create(voter, "records", "1:2")
+    write(voter, "records", "before")
+    voter.kill()
+
+    restore_in_place(observer)
+
+
 def until_it_says(machine: Machine, words: str) -> None:
     until(f"it says {words}", lambda: machine.is_ready() or words in machine.new_log)
     assert not machine.is_ready()
@@ -28,13 +39,7 @@ def elect(machine: Machine) -> None:
 
 def test_the_second_of_two_nodes_goes_on_without_the_disk_of_the_voter() -> None:
     with machines(2) as (voter, observer):
-        ready(voter.start("--cluster"))
-        ready(observer.start("--join", voter.bootstrap))
-        create(voter, "records", "1:2")
-        write(voter, "records", "before")
-        voter.kill()
-
-        restore_in_place(observer)
+        lose_voter(voter, observer)
         until_it_says(observer.start(), f"{WITHOUT}=1")
         observer.kill()
         observer.settings[WITHOUT] = 1
@@ -55,13 +60,7 @@ def test_the_second_of_two_nodes_goes_on_without_the_disk_of_the_voter() -> None
 
 def test_a_voter_that_was_given_up_overwrites_nothing_when_it_returns() -> None:
     with machines(2) as (voter, observer):
-        ready(voter.start("--cluster"))
-        ready(observer.start("--join", voter.bootstrap))
-        create(voter, "records", "1:2")
-        write(voter, "records", "before")
-        voter.kill()
-
-        restore_in_place(observer)
+        lose_voter(voter, observer)
         observer.settings[WITHOUT] = 1
         ready(observer.start())
         elect(observer)
