@@ -7,10 +7,21 @@ from disk_policy import create, small_disk, value
 from doubt import commit
 from filled_disks import MIB, fill, free_bytes
 from load import consumer, flush, read_all
-from nodes import eventually, tool
+from nodes import Node, eventually, tool
 from runner import Schedule
 
 VALUE_BYTES = 4000
+
+
+def take_most_of_reserve(node: Node) -> None:
+    """Compaction needs more than the last quarter, which is 1.5 MiB. Until the broker notices, it may begin a file."""
+
+    def is_noticed() -> bool:
+        had_noticed = "low on space" in node.log
+        fill(node, left_bytes=2 * MIB)
+        return had_noticed
+
+    eventually("the broker notices the full disk", is_noticed)
 
 
 def update_keys(partitions: int, live_mb: int, written_mb: int, backoff_ms: int, filled_after: int | None = None) -> None:
@@ -36,7 +47,7 @@ def update_keys(partitions: int, live_mb: int, written_mb: int, backoff_ms: int,
                 producer.flush()
                 assert not errors, errors[0]
             if number == filled_after:
-                fill(node, left_bytes=2 * MIB)
+                take_most_of_reserve(node)
         producer.flush()
 
         stored = {record.value.split()[0]: record.value for record in read_all(node.bootstrap, "state", partitions, "")}
