@@ -504,7 +504,7 @@ impl Voter {
             }
             return (Response::Refused(Refusal::OtherMember { member }), Vec::new());
         }
-        if let Some(refusal) = self.keeps_out(&message, sender) {
+        if let Some(refusal) = self.keeps_out(&message, sender).await {
             return (Response::Refused(refusal), Vec::new());
         }
 
@@ -517,7 +517,7 @@ impl Voter {
     }
 
     /// Why a process is not heard, if it is not: its machine is a copy, or it has metadata that this quorum has lost. `sender`: the process. Older versions do not say it.
-    fn keeps_out(&self, message: &Message, sender: Option<Uuid>) -> Option<Refusal> {
+    async fn keeps_out(&self, message: &Message, sender: Option<Uuid>) -> Option<Refusal> {
         let Network { member, contacts, cluster_id, incarnation: own, addresses, .. } = &self.network;
         let sender = sender.filter(|_| message.cluster_id == *cluster_id)?;
         let node_id = message.from.node_id;
@@ -529,8 +529,7 @@ impl Voter {
         let Speaker::Copy { is_new } = speaker else {
             if let Request::Pull { after } = message.request
                 && after < i64::MAX - 1
-                && after > self.image().offset()
-                && self.leads_alone()
+                && self.has_lost_metadata(after).await
             {
                 contacts.knows_too_much(sender);
             }

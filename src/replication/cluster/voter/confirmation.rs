@@ -65,6 +65,16 @@ impl Voter {
         Some(self.image().offset())
     }
 
+    /// Whether the quorum has lost metadata, given that another node has them up to this offset. Only a voter that leads
+    /// alone decides that.
+    pub(super) async fn has_lost_metadata(&self, offset: i64) -> bool {
+        if offset <= self.image().offset() || !self.leads_alone() {
+            return false;
+        }
+        // Other nodes can get a committed entry before this one has published it.
+        self.confirmed_offset().await.is_some_and(|newest| offset > newest)
+    }
+
     /// As [`Self::confirmed_offset`], but waits for Raft's next heartbeats. For regular use: a check of its own makes
     /// openraft log an error for each voter that is down.
     pub async fn offset_after_heartbeat(&self) -> Option<i64> {
