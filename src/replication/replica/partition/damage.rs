@@ -258,14 +258,14 @@ impl Partition {
         }
     }
 
-    fn resume_mending(&self, has_other_copy: bool) -> Result<(), StoreError> {
+    fn resume_mending(&self, has_other_copy: bool) -> Result<rows::Rows, StoreError> {
         let place = self.log.place();
         let rows = rows::read(&*place.store, place.local_id)?;
         if has_other_copy {
             self.take_gap_from(&rows);
         }
         self.take_following_from(&rows);
-        Ok(())
+        Ok(rows)
     }
 
     /// As [`Self::resume_following`]. After an error, the replica counts as incomplete, and the mender tries again.
@@ -275,13 +275,21 @@ impl Partition {
         }
     }
 
-    /// Blocks.
+    /// Without a repair, the log has no holes after all. Otherwise a compacted one would take its gaps for holes, and
+    /// fill them with deleted values or wait for ever. Blocks.
     pub(in crate::replica) fn retry_unread_rows(&self) -> Result<(), StoreError> {
-        if self.look_at_damage(|damage| damage.has_unread_rows) {
-            self.resume_mending(self.has_other_copy(0))?;
-            self.change_damage(|damage| damage.has_unread_rows = false);
+        if !self.change_damage(|damage| std::mem::take(&mut damage.has_unread_rows)) {
+            return Ok(());
         }
-        Ok(())
+
+        let rows = self.resume_mending(self.has_other_copy(0));
+        let may_have_holes = rows.as_ref().map_or(true, |rows| rows.number(rows::GAP).is_some());
+        self.change_damage(|damage| {
+            // Another read may have failed meanwhile.
+            damage.has_unread_rows |= rows.is_err();
+            damage.has_holes &= may_have_holes || damage.has_unread_rows;
+        });
+        rows.map(drop)
     }
 
     /// Whether a repair had left a gap at the start. A crash may bring it back, even if it is closed now.
@@ -484,7 +492,7 @@ impl Partition {
 
     /// Goes on with all these after a restart. Blocks.
     pub(in crate::replica) fn resume_following(&self) -> Result<(), StoreError> {
-        self.resume_mending(false)
+        self.resume_mending(false).map(drop)
     }
 
     fn take_following_from(&self, rows: &rows::Rows) {
