@@ -34,6 +34,8 @@ pub enum OldBug {
     ComparedOnlyValues,
     /// A refill took a deleted value from a replica whose tombstone was damaged, and kept it.
     UncomparedRefill,
+    /// A replica took deleted values from one that had gone back, because its metadata still had that one in the ISR.
+    IsrIsUpToDate,
     /// A replica lacked the values that it had compacted in favour of records which an unclean election then lost.
     CompactedBeforeRewind,
     /// Between two truncations, a follower had transactions open whose records only its leader had.

@@ -12,11 +12,14 @@ use crate::replica::partition::ReplicaError;
 use crate::types::BrokerId;
 
 impl Attempt<'_> {
-    /// `None` if it does not answer.
+    /// `None` if it does not answer. The ISR proves nothing: a broker that has gone back answers before the quorum has
+    /// heard of that, and this node's metadata may be old.
     pub(super) async fn check_outdated(&mut self, source: BrokerId) -> Result<Option<bool>, ReplicaError> {
-        if self.state.isr.contains(&source) {
+        #[cfg(any(test, feature = "testing"))]
+        if crate::sim::old_bugs::OldBug::IsrIsUpToDate.is_back() && self.state.isr.contains(&source) {
             return Ok(Some(false));
         }
+
         if let Some(known) = self.is_outdated.get(&source) {
             return Ok(Some(*known));
         }

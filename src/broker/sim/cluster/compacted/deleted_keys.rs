@@ -181,7 +181,8 @@ fn a_restart_neither_ends_the_wait_for_a_comparison_nor_begins_it_again() {
 
 fn check_finds(bug: OldBug, history: impl AsyncFn(&mut World, [BrokerId; 3])) {
     check(&history);
-    let found = bug.put_back(|| finding(&history));
+    // It depends on which answer comes first.
+    let found = bug.put_back(|| (0..5).find_map(|_| finding(&history)));
     assert!(found.as_ref().is_some_and(|said| said.contains("replicas differ: gone")), "{found:?}");
 }
 

@@ -1,0 +1,192 @@
+//! Replicas go back to a time before tombstones and markers that the others have removed, as after a power failure. Or
+//! one goes back, and another one is damaged. While they catch up, reads fail, and processes end or stand still. The third
+//! replica keeps all records. `OUTDATED_SEEDS` sets the number of histories.
+
+use super::*;
+
+impl History {
+    async fn work_for(&mut self, steps: usize) {
+        for _ in 0..steps {
+            self.work().await;
+        }
+    }
+
+    /// If all replicas are empty and none can be counted on, a partition waits for a person.
+    async fn fill_other_partition(&self) {
+        let mut builder = BatchBuilder::default();
+        builder.add(1, Some(b"key"), Some(b"value"), &[]);
+        let batch = builder.build().expect("a batch");
+        let info = BatchInfo::new(0, &BatchView::parse(&batch).expect("a batch").header, None);
+
+        let mut hosted = self.world.hosted().into_iter();
+        let (.., leader) =
+            hosted.find(|(id, number, one)| *number == 1 && one.leadership().leader == *id).expect("a leader");
+        let (_, wait) = leader.append(batch, &[info], AppendOrigin::Client, Acks::All, -1, None).expect("appended");
+        wait.done().await.expect("acknowledged");
+    }
+
+    /// No transaction stays open, because it would wait for a person if the whole ISR went back.
+    async fn purge(&mut self) {
+        for _ in 0..3 {
+            self.work_for(STEPS / 2).await;
+            for producer_id in 0..TRANSACTIONAL_PRODUCERS {
+                self.end_transaction(producer_id as i64).await;
+            }
+            sleep(Duration::from_secs(1)).await;
+            self.expire_producers();
+            for id in self.world.in_any_order() {
+                self.compact(id).await;
+            }
+        }
+    }
+
+    async fn copy_later(&mut self, id: BrokerId) -> Machine {
+        let steps = self.world.random.below(STEPS as u64) as usize;
+        self.work_for(steps).await;
+        self.world.machines.lock()[&id].copy_of_running()
+    }
+
+    async fn go_back(&mut self, id: BrokerId, copy: Machine) {
+        self.world.kill(id).await;
+        self.world.note(format!("{id} goes back"));
+        self.world.machines.lock().insert(id, copy);
+        if self.world.random.once_in(2) {
+            self.world.start(id).await;
+        }
+    }
+
+    async fn damage(&mut self, id: BrokerId) {
+        let stored = self.world.stored(id, 0).expect("a replica");
+        for run in stored.runs() {
+            if self.world.random.once_in(3) {
+                stored.disk.spoil(stored.local_id, run.base_offset, Fault::BadSector);
+                self.world.note(format!("{id} has a bad sector at {}-{}", run.base_offset, run.last_offset));
+            }
+        }
+        if self.world.random.once_in(3) {
+            self.world.stop(id).await;
+            self.world.repair(id).await;
+        }
+    }
+
+    /// `unreliable` may lose what it has not synced.
+    async fn hinder(&mut self, unreliable: BrokerId) {
+        for _ in 0..STEPS / 2 {
+            let id = self.world.in_any_order()[0];
+            match self.world.random.below(14) {
+                0 => self.world.kill(id).await,
+                1 => {
+                    self.world.kill(unreliable).await;
+                    self.world.note(format!("the machine of {unreliable} loses power"));
+                    self.world.machines.lock().get_mut(&unreliable).expect("a machine").lose_power();
+                }
+                2 => self.world.quorum.noise(20, 60),
+                3 => self.world.quorum.heal(),
+                4..6 => failing_reads::switch(self.world.random.once_in(2)),
+                6 => self.compact(id).await,
+                7..10 => drop(self.replica(id).map(|(_, replica)| values(&replica, i64::MAX))),
+                _ => self.world.start(id).await,
+            }
+
+            let longest_ms = [2, 20, 1500][self.world.random.below(3) as usize];
+            sleep(Duration::from_millis(self.world.random.below(longest_ms))).await;
+            self.world.note_leaders();
+        }
+    }
+}
+
+async fn run(seed: u64) {
+    let mut history = History::new(seed).await;
+    set_policy(&history.world, "compact").await;
+    history.fill_other_partition().await;
+    for _ in 0..3 {
+        history.work_for(STEPS).await;
+        history.heal_and_check().await;
+        let [first, second, _] = history.world.in_any_order()[..] else { panic!("three brokers") };
+        let first_copy = history.copy_later(first).await;
+        let second_copy = history.copy_later(second).await;
+        history.purge().await;
+        history.heal_and_check().await;
+
+        if history.world.random.once_in(2) {
+            history.go_back(second, second_copy).await;
+            history.hinder(second).await;
+        } else {
+            history.damage(second).await;
+        }
+        history.go_back(first, first_copy).await;
+        history.hinder(first).await;
+        history.heal_and_check().await;
+    }
+}
+
+fn finding(seed: u64) -> Option<String> {
+    failing_reads::allow(seed, || archives::finding_in(seed, run(seed)))
+}
+
+#[test]
+fn outdated_replicas_bring_no_deleted_key_back() {
+    let found: Vec<String> = archives::seeds("OUTDATED_SEEDS", 6).filter_map(finding).collect();
+    assert!(found.is_empty(), "repeat one with CLUSTER_SEED=N scripts/simulate.py outdated_replicas: {found:#?}");
+}
+
+/// The copy has open transactions, so it cannot say which of their records are aborted.
+async fn mend_before_the_quorum_knows(seed: u64) {
+    let mut history = History::new(seed).await;
+    set_policy(&history.world, "compact").await;
+    let [_, damaged, outdated] = divergence::roles(&history.world);
+    for producer_id in (0..TRANSACTIONAL_PRODUCERS).cycle().take(20) {
+        history.write(None).await;
+        history.write(Some(producer_id as i64)).await;
+    }
+    history.heal_and_check().await;
+    let copy = history.world.machines.lock()[&outdated].copy_of_running();
+    history.purge().await;
+    history.heal_and_check().await;
+
+    let stored = history.world.stored(damaged, 0).expect("a replica");
+    for run in stored.runs() {
+        stored.disk.spoil(stored.local_id, run.base_offset, Fault::BadSector);
+    }
+    history.world.kill(outdated).await;
+    history.world.machines.lock().insert(outdated, copy);
+    history.world.start(outdated).await;
+    values(&divergence::replica(&history.world, damaged), i64::MAX);
+    history.heal_and_check().await;
+}
+
+#[test]
+fn a_replica_that_has_gone_back_is_outdated_while_it_is_still_in_the_isr() {
+    let finding = |seed| archives::finding_in(seed, mend_before_the_quorum_knows(seed));
+    assert_eq!((0..8).find_map(finding), None);
+
+    let found = OldBug::IsrIsUpToDate.put_back(|| (0..100).find_map(finding));
+    assert!(found.as_ref().is_some_and(|said| said.contains("instead of")), "{found:?}");
+}
+
+/// The outdated replicas would offer deleted values for the gaps of compaction, and the leader would wait for a decision.
+#[test]
+fn a_failed_read_at_the_start_leaves_no_holes_behind() {
+    for seed in 0..12 {
+        let run = async {
+            let mut history = History::new(seed).await;
+            set_policy(&history.world, "compact").await;
+            history.fill_other_partition().await;
+            history.work_for(STEPS).await;
+            let [leader, followers @ ..] = divergence::roles(&history.world);
+            let copies = followers.map(|id| (id, history.world.machines.lock()[&id].copy_of_running()));
+            history.purge().await;
+
+            for (id, copy) in copies {
+                history.world.stop(id).await;
+                history.world.machines.lock().insert(id, copy);
+            }
+            history.world.kill(leader).await;
+            failing_reads::switch(true);
+            history.world.start(leader).await;
+            sleep(Duration::from_secs(1)).await;
+            history.heal_and_check().await;
+        };
+        assert_eq!(failing_reads::allow(seed, || archives::finding_in(seed, run)), None);
+    }
+}
