@@ -373,6 +373,9 @@ impl Session {
                 // Where records are missing, this replica has only what is before.
                 let (end_offset, gap) = (log.end_offset(), partition.gap());
                 let has_until = gap.map_or(end_offset, |gap| gap.max(log.start_offset()).min(end_offset));
+                // Without an epoch, a log of Kafka's old message formats would pass for an empty one.
+                let seems_empty = has_until == log.start_offset() && has_until < end_offset;
+                let last_epoch = if seems_empty { last_epoch.max(0) } else { last_epoch };
                 (followed.is_in_session, followed.asked_from, followed.has_gap) = (true, has_until, gap.is_some());
                 followed.is_refused = followed.is_refused && !needs_whole_fetch(partition, replicator);
                 let max_bytes =

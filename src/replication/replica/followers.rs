@@ -82,6 +82,13 @@ pub struct FollowerFetch {
     pub log_start_offset: i64,
 }
 
+impl FollowerFetch {
+    /// A follower with a gap at its log start asks from there too, but with an epoch.
+    pub fn is_from_empty_log(&self) -> bool {
+        self.fetch_offset <= self.log_start_offset && self.last_fetched_epoch < 0
+    }
+}
+
 /// What the high watermark waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
@@ -319,11 +326,10 @@ impl Followers {
         follower.longer_end = None;
         follower.broker_epoch = fetch.broker_epoch;
         follower.log_start_offset = fetch.log_start_offset;
-        // A follower with a gap at its log start asks from there, too.
-        let is_empty = fetch.fetch_offset <= fetch.log_start_offset && fetch.last_fetched_epoch < 0;
         let told = self.skipping.extract_if(.., |(id, ..)| *id == fetch.replica).next();
         let has_skipped = told == Some((fetch.replica, fetch.broker_epoch, fetch.fetch_offset));
-        follower.is_new_copy = is_empty || has_skipped || (follower.is_new_copy && !self.isr.contains(&follower.id));
+        let is_still_new = follower.is_new_copy && !self.isr.contains(&follower.id);
+        follower.is_new_copy = fetch.is_from_empty_log() || has_skipped || is_still_new;
         if is_absent {
             return;
         }

@@ -71,6 +71,10 @@ impl Remote {
         remote
     }
 
+    pub fn compacted(seed: u64) -> Self {
+        Self { policy: Policy::Compacted, ..Self::new(seed) }
+    }
+
     pub fn settings() -> Settings {
         let mut settings = Settings::default();
         for setting in [

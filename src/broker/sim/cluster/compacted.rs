@@ -52,7 +52,10 @@ struct History {
 
 impl History {
     async fn new(seed: u64) -> Self {
-        let mut world = World::new(seed).await;
+        Self::of(World::new(seed).await).await
+    }
+
+    async fn of(mut world: World) -> Self {
         world.heal().await;
         Self { world, acknowledged: Entries::default(), writers: BTreeMap::new(), counter: 0 }
     }

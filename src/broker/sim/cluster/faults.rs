@@ -234,7 +234,7 @@ impl World {
     }
 
     /// One process, some or all stand still for some time, as if their machines were suspended.
-    fn stand_still(&mut self) {
+    pub fn stand_still(&mut self) {
         let (count, first) = (1 + self.random.below(self.ids.len() as u64) as usize, self.any());
         let pause = Duration::from_millis(200 + self.random.below(LONGEST_PAUSE_MS));
         let all = self.ids.iter().cycle().skip_while(|id| **id != first).take(count);

@@ -91,7 +91,7 @@ fn a_follower_never_opens_a_transaction_that_only_its_leader_has() {
 }
 
 /// As a stopped broker's log of Kafka's old message formats.
-fn remove_epochs(world: &World, id: BrokerId) {
+pub(super) fn remove_epochs(world: &World, id: BrokerId) {
     let stored = world.stored(id, 0).expect("a replica");
     for run in stored.runs() {
         let (local_id, from_offset, end_offset) = (stored.local_id, run.base_offset, run.last_offset + 1);

@@ -95,11 +95,12 @@ impl Partition {
         if self.gap().is_some() || !self.check_scrubbed() {
             return Err(LogError::Truncating(self.id()));
         }
-        Ok(Location::Diverges { epoch: fetch.last_fetched_epoch, end_offset: fetch.log_start_offset.max(0) })
+        // A log of Kafka's old message formats has no epoch, but an answer without one would not count.
+        Ok(Location::Diverges { epoch: fetch.last_fetched_epoch.max(0), end_offset: fetch.log_start_offset.max(0) })
     }
 
     fn is_before_purge(&self, fetch: &FollowerFetch) -> Result<bool, LogError> {
-        if !self.can_do_without(fetch)? || fetch.last_fetched_epoch < 0 {
+        if !self.can_do_without(fetch)? || fetch.is_from_empty_log() {
             return Ok(false);
         }
 

@@ -47,7 +47,7 @@ async fn write_apart(world: &World, value: Option<&[u8]>, neighbour: &str, batch
 impl Mending {
     /// Returns when one replica has the value, and cannot reach the bucket any more.
     async fn begin(of_tombstone: Batch) -> Self {
-        let remote = Remote { policy: Policy::Compacted, ..Remote::new(1) };
+        let remote = Remote::compacted(1);
         let mut history = History::of(World { remote: Some(remote), ..World::switched_off(1) }.switch_on().await);
         let world = &mut history.world;
         world.heal().await;

@@ -1,7 +1,9 @@
 //! Replicas go back to a time before tombstones and markers that the others have removed, as after a power failure. Or
 //! one goes back, and another one is damaged. While they catch up, reads fail, and processes end or stand still. The third
-//! replica keeps all records. `OUTDATED_SEEDS` sets the number of histories.
+//! replica keeps all records. Every third history has a bucket, and in another third the cleanup policy changes.
+//! Half of them begin with records that have no leader epochs. `OUTDATED_SEEDS` sets the number of histories.
 
+use super::super::truncations::remove_epochs;
 use super::*;
 
 impl History {
@@ -23,6 +25,24 @@ impl History {
             hosted.find(|(id, number, one)| *number == 1 && one.leadership().leader == *id).expect("a leader");
         let (_, wait) = leader.append(batch, &[info], AppendOrigin::Client, Acks::All, -1, None).expect("appended");
         wait.done().await.expect("acknowledged");
+    }
+
+    /// As after a swap from Kafka's old message formats, which have no transactions either.
+    async fn begin_without_epochs(&mut self) {
+        for _ in 0..STEPS {
+            self.write(None).await;
+        }
+        self.heal_and_check().await;
+        for id in BROKERS {
+            self.world.kill(id).await;
+            remove_epochs(&self.world, id);
+        }
+        self.heal_and_check().await;
+    }
+
+    async fn choose_policy(&mut self, may_delete: bool) {
+        let policy = if may_delete && self.world.random.once_in(2) { "delete" } else { "compact" };
+        set_policy(&self.world, policy).await;
     }
 
     /// No transaction stays open, because it would wait for a person if the whole ISR went back.
@@ -52,11 +72,14 @@ impl History {
         self.world.machines.lock().insert(id, copy);
         if self.world.random.once_in(2) {
             self.world.start(id).await;
+            if self.world.random.once_in(2) {
+                self.damage(id).await;
+            }
         }
     }
 
     async fn damage(&mut self, id: BrokerId) {
-        let stored = self.world.stored(id, 0).expect("a replica");
+        let Some(stored) = self.world.stored(id, 0) else { return };
         for run in stored.runs() {
             if self.world.random.once_in(3) {
                 stored.disk.spoil(stored.local_id, run.base_offset, Fault::BadSector);
@@ -69,11 +92,11 @@ impl History {
         }
     }
 
-    /// `unreliable` may lose what it has not synced.
-    async fn hinder(&mut self, unreliable: BrokerId) {
+    /// `unreliable` may lose what it has not synced. New records are safe only if no other replica goes back later.
+    async fn hinder(&mut self, unreliable: BrokerId, may_write: bool) {
         for _ in 0..STEPS / 2 {
             let id = self.world.in_any_order()[0];
-            match self.world.random.below(14) {
+            match self.world.random.below(20) {
                 0 => self.world.kill(id).await,
                 1 => {
                     self.world.kill(unreliable).await;
@@ -85,6 +108,17 @@ impl History {
                 4..6 => failing_reads::switch(self.world.random.once_in(2)),
                 6 => self.compact(id).await,
                 7..10 => drop(self.replica(id).map(|(_, replica)| values(&replica, i64::MAX))),
+                10 => self.world.stand_still(),
+                11 => {
+                    self.world.note(format!("{id} is cut off"));
+                    self.world.quorum.isolate(id);
+                }
+                12 => {
+                    self.world.note("all go on".to_owned());
+                    self.world.quorum.heal();
+                    self.world.processes.lock().values().for_each(|process| process.life.go_on());
+                }
+                13..15 if may_write => self.write(None).await,
                 _ => self.world.start(id).await,
             }
 
@@ -96,26 +130,33 @@ impl History {
 }
 
 async fn run(seed: u64) {
-    let mut history = History::new(seed).await;
-    set_policy(&history.world, "compact").await;
+    let (has_bucket, changes_policy) = (seed % 3 == 1, seed % 3 == 2);
+    let remote = has_bucket.then(|| archives::Remote::compacted(seed));
+    let mut history = History::of(World { remote, ..World::switched_off(seed) }.switch_on().await).await;
     history.fill_other_partition().await;
-    for _ in 0..3 {
-        history.work_for(STEPS).await;
-        history.heal_and_check().await;
+    for round in 0..3 {
+        history.choose_policy(changes_policy).await;
         let [first, second, _] = history.world.in_any_order()[..] else { panic!("three brokers") };
-        let first_copy = history.copy_later(first).await;
-        let second_copy = history.copy_later(second).await;
+        let [first_copy, second_copy] = if round == 0 && seed % 2 == 1 && !has_bucket {
+            history.begin_without_epochs().await;
+            [first, second].map(|id| history.world.machines.lock()[&id].copy_of_running())
+        } else {
+            history.work_for(STEPS).await;
+            history.heal_and_check().await;
+            [history.copy_later(first).await, history.copy_later(second).await]
+        };
         history.purge().await;
+        history.choose_policy(changes_policy).await;
         history.heal_and_check().await;
 
         if history.world.random.once_in(2) {
             history.go_back(second, second_copy).await;
-            history.hinder(second).await;
+            history.hinder(second, false).await;
         } else {
             history.damage(second).await;
         }
         history.go_back(first, first_copy).await;
-        history.hinder(first).await;
+        history.hinder(first, true).await;
         history.heal_and_check().await;
     }
 }
@@ -188,5 +229,39 @@ fn a_failed_read_at_the_start_leaves_no_holes_behind() {
             history.heal_and_check().await;
         };
         assert_eq!(failing_reads::allow(seed, || archives::finding_in(seed, run)), None);
+    }
+}
+
+/// With a gap at its start, such a log asks for the same as an empty one.
+#[test]
+fn an_outdated_log_without_epochs_is_copied_anew() {
+    for seed in 0..8 {
+        let is_damaged = seed % 2 == 1;
+        let run = async {
+            let mut history = History::new(seed).await;
+            set_policy(&history.world, "compact").await;
+            history.begin_without_epochs().await;
+            let [_, other, outdated] = divergence::roles(&history.world);
+            // It would drop records that it does not know as committed.
+            divergence::replica(&history.world, outdated).store_high_watermark();
+            sleep(Duration::from_secs(1)).await;
+            let copy = history.world.machines.lock()[&outdated].copy_of_running();
+            history.purge().await;
+
+            history.world.kill(outdated).await;
+            history.world.machines.lock().insert(outdated, copy);
+            history.world.start(outdated).await;
+            if is_damaged {
+                divergence::until(|| history.replica(outdated).is_some()).await;
+                let stored = history.world.stored(outdated, 0).expect("a replica");
+                stored.disk.spoil(stored.local_id, 0, Fault::BadSector);
+                // The mender waits for that one, so the leader sees the gap.
+                history.world.quorum.cut(outdated, other);
+                values(&divergence::replica(&history.world, outdated), i64::MAX);
+                sleep(divergence::SETTLED).await;
+            }
+            history.heal_and_check().await;
+        };
+        assert_eq!(archives::finding_in(seed, run), None);
     }
 }
