@@ -101,7 +101,7 @@ def test_a_segment_that_was_missing_at_the_swap_is_named_and_never_deleted(tmp_p
             file.unlink()
 
         with site.ottla() as [broker]:
-            assert f"has no segment for offsets {int(segment.stem)} to" in broker.log()
+            broker.wait_for("it names the gap", lambda: f"has no segment for offsets {int(segment.stem)} to" in broker.log())
         segment.write_bytes(records)
         assert "plain-0.repaired" in site.node.adopt("--finish")
         assert [file.read_bytes() for file in data.glob("plain-0.repaired/*")] == [records]
@@ -117,7 +117,7 @@ def test_the_finish_leaves_the_files_behind_a_link(disk: str | None, tmp_path: p
         before = {file: file.read_bytes() for file in pathlib.Path(original).glob("*/*")}
 
         with site.ottla() as [broker]:
-            assert "plain-0 is a link" in broker.log()
+            broker.wait_for("it names the link", lambda: "plain-0 is a link" in broker.log())
         assert "are left: plain-0. If this log directory is a copy" in site.node.adopt("--finish")
         with site.ottla():
             assert content.observe(site.bootstrap) == site.expected["content"]

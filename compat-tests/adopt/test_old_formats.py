@@ -146,7 +146,7 @@ def test_a_discarded_history_is_noticed_without_a_batch_to_compare(uses_bucket: 
             until("the eviction", lambda: tool(site, *local_starts).count(":0:50") == len(FORMATS), 0.2)
         else:
             configure(site, "cleanup.policy=compact,segment.ms=100,min.cleanable.dirty.ratio=0.01")
-            until("the compaction", lambda: all(len(content.values(site.bootstrap, topic)) < 10 for topic in FORMATS), 0.2)
+            until("the compaction", lambda: all(len(content.values(site.bootstrap, topic)) == 5 for topic in FORMATS), 0.2)
         expected = content.read(site.bootstrap, FORMATS)
 
         start(returning)

@@ -54,4 +54,4 @@ def test_a_node_warns_of_a_bucket_that_its_backup_would_lack(folder: FolderStore
     with Site(folder) as site:
         assert "inside a log directory" not in site.node.log
         site.start_again({"ottla.bucket.url": (site.node.folder / "data" / "bucket").as_uri()})
-        says(site.node.log, "the bucket is inside a log directory")
+        eventually("it warns", lambda: "the bucket is inside a log directory" in site.node.log)

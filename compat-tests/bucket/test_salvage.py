@@ -143,7 +143,8 @@ def test_a_compacted_topic_is_salvaged_whole_with_its_tombstones(folder):
 
 @Schedule(seconds=12)
 def test_salvage_tells_two_histories_apart(folder):
-    with Site(folder) as site:
+    # Once the keeper may delete, it removes the base that the backup knows. The restored node would then upload nothing.
+    with Site(folder, {"ottla.bucket.delete.interval.ms": 3_600_000}) as site:
         topic = site.create("orders", COLD)
         topic.fill_cold(1)
         back_up(site, site.folder / "backup")
@@ -178,8 +179,7 @@ def test_salvage_brings_no_deleted_key_back_from_an_earlier_upload(folder):
         eventually("the log is uploaded anew", lambda: earlier.keys().isdisjoint(topic.segments(folder)))
 
         # A cluster that has not claimed its bucket would have left them there.
-        site.node.settings["ottla.bucket.sweep.interval.ms"] = 3_600_000
-        site.start_again()
+        site.start_again({"ottla.bucket.delete.interval.ms": 3_600_000, "ottla.bucket.sweep.interval.ms": 3_600_000})
         for key, content in earlier.items():
             folder.put(key, content)
 

@@ -86,8 +86,8 @@ def test_crowded_compaction_that_frees_nothing_leaves_room_for_commits() -> None
         group = consumer(node.bootstrap)
         eventually("the first commit", lambda: commit(group, 1))
 
-        filler = fill(node)
-        eventually("the ballast is gone", lambda: not (filler.parent / "ballast").exists())
+        fill(node)
+        eventually("the ballast is gone", lambda: "has freed its small reserve" in node.log)
         # Compaction leaves a quarter of the reserve, which is 1.5 MiB. Commits need an eighth.
         fill(node, left_bytes=MIB * 7 // 4)
         tool("configs", "--alter", "--topic", "state", "--delete-config", "min.compaction.lag.ms", node=node)

@@ -114,6 +114,11 @@ def until_three_have_all(asked: Machine) -> None:
     eventually("three replicas are in sync", lambda: asked.replicas("letters", "Isr") == [{1, 2, 3}])
 
 
+def until_votes_are_committed(leader: Machine) -> None:
+    """The tool shows the new voters from the first of two steps on. Until the second, nothing works without the old ones."""
+    until("the change of the voters is committed", lambda: "the metadata quorum has new voters" in leader.log)
+
+
 @Schedule(seconds=35)
 def test_the_first_node_with_a_new_disk_makes_no_second_cluster() -> None:
     with machines(4) as (first, second, third, reader):
@@ -121,6 +126,7 @@ def test_the_first_node_with_a_new_disk_makes_no_second_cluster() -> None:
         first.tool("topics", "--create", "--topic", "letters", "--replication-factor", 3)
         first.tool("console-producer", "--topic", "letters", given="Dearest\n")
         until_three_have_all(second)
+        until_votes_are_committed(first)
 
         # While the others are down, nobody can tell it.
         for machine in (first, second, third):
@@ -156,6 +162,7 @@ def test_a_closed_cluster_replaces_its_first_machine() -> None:
         first.tool("topics", "--create", "--topic", "letters", "--replication-factor", 3)
         first.tool("console-producer", "--topic", "letters", given="Dearest\n")
         until_three_have_all(second)
+        until_votes_are_committed(first)
 
         first.kill()
         ready(new.start("--join", second.bootstrap, "--token", str(token)))
