@@ -318,7 +318,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Deals with the first of these offsets. Returns where to go on, or `None` if the store has changed the runs meanwhile.
+    /// Deals with the first of these offsets. Returns where to go on, or `None` if the attempt must begin again.
     async fn step(&mut self, offsets: Range<i64>) -> Result<Option<i64>, ReplicaError> {
         let (partition, log) = (self.partition, self.partition.log());
         let live = offsets.start.max(log.start_offset())..offsets.end.min(log.end_offset());
@@ -331,7 +331,16 @@ impl<'a> Attempt<'a> {
         let mut patch = log.begin_patch(live, most_runs).await?;
         self.to_follow.clear();
         self.has_unclean_values = false;
+        // Until the next attempt has read them, the gaps of compaction would pass for holes.
+        let has_unread_rows = || partition.damage().has_unread_rows;
+        if has_unread_rows() {
+            return Ok(None);
+        }
         let outcome = self.fill(&mut patch).await?;
+        if has_unread_rows() {
+            return Ok(None);
+        }
+
         if outcome == Outcome::Done {
             self.note_purged(&patch).await?;
         }

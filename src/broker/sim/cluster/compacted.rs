@@ -7,7 +7,7 @@
 mod deleted_keys;
 mod outdated;
 mod table;
-mod unclean;
+pub(super) mod unclean;
 
 use std::ops::Range;
 

@@ -96,6 +96,7 @@ impl World {
     }
 
     async fn damage_several(&mut self) {
+        failing_reads::switch(true);
         for id in self.spoil_several() {
             self.kill(id).await;
             self.spoil(id, Fault::MissingFile, 8);
@@ -181,7 +182,7 @@ impl World {
     }
 }
 
-async fn run(seed: u64) {
+pub(super) async fn run(seed: u64) {
     let mut world = World::new(seed).await;
     world.heal().await;
     world.produce_some().await;

@@ -23,6 +23,21 @@ fn a_compacted_partition_survives_failed_reads() {
     check(4, compacted::run);
 }
 
+#[test]
+fn damaged_replicas_survive_failed_reads() {
+    check(8, damage::run);
+}
+
+#[test]
+fn transactions_survive_failed_reads() {
+    check(4, transactions::run);
+}
+
+#[test]
+fn unclean_elections_survive_failed_reads() {
+    check(2, compacted::unclean::run);
+}
+
 /// The other partition keeps the fetch session alive.
 #[test]
 fn a_follower_goes_on_after_it_could_not_read_its_epochs() {

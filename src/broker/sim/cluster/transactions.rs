@@ -451,7 +451,7 @@ async fn all_ended(world: &mut World) {
 }
 
 /// Runs one history. Returns the number of committed transactions.
-async fn run(seed: u64) -> usize {
+pub(super) async fn run(seed: u64) -> usize {
     let mut world = World::new(seed).await;
     let nodes = Nodes::new(&world, TOPIC);
     let start_clients = |transactions| -> JoinSet<()> {

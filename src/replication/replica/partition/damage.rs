@@ -76,7 +76,7 @@ pub struct Damage {
     /// Whether the log has said so.
     has_reported_wait: bool,
     /// Whether the index could not say if a repair or a mending has left work to do.
-    has_unread_rows: bool,
+    pub has_unread_rows: bool,
     was_repaired: bool,
     pub(super) lost_commits: LostCommits,
     /// Whether a reader has met lost records since the last attempt to get them, or there is news of given-up ones.
@@ -414,6 +414,7 @@ impl Partition {
         self.change_damage(|damage| {
             let has_work = damage.gap().is_some()
                 || damage.wants_lost
+                || damage.has_unread_rows
                 || damage.lost_commits.is_unmarked
                 || damage.has_unchecked_note
                 || !damage.copied_holes.is_empty()

@@ -95,7 +95,7 @@ impl History {
     }
 }
 
-async fn run(seed: u64) {
+pub async fn run(seed: u64) {
     let mut history = History::new(seed).await;
     history.world.seen.lock().is_unclean = true;
     set_policy(&history.world, "compact").await;
@@ -105,6 +105,7 @@ async fn run(seed: u64) {
         history.heal_and_check().await;
         history.lose_tail().await;
 
+        failing_reads::switch(true);
         for _ in 0..STEPS / 2 {
             let id = history.world.in_any_order()[0];
             match history.world.random.below(6) {
