@@ -106,7 +106,7 @@ pub(super) fn last(partition: &super::Partition) -> Result<Option<(LeaderEpoch, 
     Ok(Some((epoch, end_offset)))
 }
 
-fn tail(partition: &super::Partition, image: &MetadataImage) -> Result<Tail, LogError> {
+pub(super) fn tail(partition: &super::Partition, image: &MetadataImage) -> Result<Tail, LogError> {
     let log = partition.log();
     let last_epoch = last(partition)?.map_or(-1, |(epoch, _)| epoch);
     let matched_epoch = partition.read_matched_epoch()?;
@@ -122,6 +122,13 @@ fn tail(partition: &super::Partition, image: &MetadataImage) -> Result<Tail, Log
 
     let mut offset = (committed - 1).max(log.start_offset());
     let log_end_offset = log.lasting_end_offset();
+    // Kafka's old message formats have no epochs. Nor has the copy of a compacted log before its first batch.
+    let epochs_from = log.epochs()?.entries().first().map_or(i64::MAX, |first| first.start_offset).min(log_end_offset);
+    if offset < epochs_from {
+        tail.epochs.push((-1, epochs_from));
+        offset = epochs_from;
+    }
+
     while offset < log_end_offset
         && let Some(epoch) = log.epoch_at(offset)?
         && let Some((_, end_offset)) = log.end_offset_for_epoch(epoch)?

@@ -8,7 +8,7 @@ use crate::log::fixtures::{build, plain, settle};
 use crate::log::read::ReadRange;
 use crate::log::removal::Reason;
 use crate::metrics::Registry;
-use crate::protocol::record_batch::{BatchView, Batches, TimestampType, stamp};
+use crate::protocol::record_batch::{BatchView, Batches, TimestampType, empty_batch, stamp};
 use crate::replica::followers::FollowerFetch;
 use crate::replica::truncated;
 use crate::sim::memory_store::{Fault, MemoryStore};
@@ -426,4 +426,16 @@ async fn damage_that_is_found_while_its_note_is_removed_outlasts_a_restart() {
     let partition = open(&store);
     partition.resume_or_mend(true);
     assert!(partition.awaits_records());
+}
+
+#[tokio::test]
+async fn a_tail_that_begins_without_an_epoch_can_be_contested() {
+    let (_store, partition) = fixture();
+    partition.set_leadership(&led_by(3, 2, 3, 3));
+    let batches = [empty_batch(0, 79, -1), empty_batch(80, 80, 2)].concat().into();
+    partition.append_replicated(&batches, 2).unwrap().done().await.unwrap();
+
+    let tail = crate::replica::orphans::tail(&partition, &MetadataImage::default()).unwrap();
+    assert_eq!(tail.contested_from((1, 100)), Some(80));
+    assert_eq!(tail.contested_from((-1, 80)), None);
 }
