@@ -120,7 +120,7 @@ impl Partition {
     /// Whether the follower's log ends at this one's start, in an epoch that this one has forgotten.
     fn cannot_compare(&self, fetch: &FollowerFetch) -> Result<bool, LogError> {
         let start_offset = self.log.start_offset();
-        if fetch.fetch_offset != start_offset || start_offset == 0 || fetch.last_fetched_epoch < 0 {
+        if fetch.fetch_offset != start_offset || start_offset == 0 || fetch.is_from_empty_log() {
             return Ok(false);
         }
 
