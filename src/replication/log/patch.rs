@@ -35,6 +35,16 @@ pub const PATCH_RUNS: usize = 256;
 /// The key of a state row: the log has taken records from elsewhere. So the files that it was adopted from lack some.
 pub const MENDED: &[u8] = b"mended";
 
+/// Where the batches come from that are added to a patch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    Uncompared,
+    /// Its log has matched this leader's. It may have gone back to a backup since.
+    Follower,
+    /// This log is a beginning of that one.
+    Leader,
+}
+
 #[derive(Clone)]
 pub struct Patch {
     /// The offsets that it is about.
@@ -43,8 +53,7 @@ pub struct Patch {
     pub damage: Option<LogError>,
     /// Whether added batches replace those of which compaction has left other records, even if these are more.
     pub replaces_compacted: bool,
-    /// Whether added batches come from a replica whose log has matched this one.
-    pub has_matching_source: bool,
+    pub source: Source,
     /// Below this offset, added batches are committed where they come from, and no rewind has taken that back.
     pub source_committed_end: i64,
     /// Whether it adds only markers, and batches with tombstones.
@@ -139,7 +148,7 @@ impl PartitionLog {
             has_new_markers: false,
             has_dropped: false,
             replaces_compacted: false,
-            has_matching_source: false,
+            source: Source::Uncompared,
             source_committed_end: 0,
             takes_only_deletions: false,
             keeps_gaps_below: 0,
@@ -449,11 +458,15 @@ impl Patch {
     fn is_of_history(&self, log: &PartitionLog, header: &BatchHeader, common_end: i64) -> Result<bool, LogError> {
         let offset = header.last_offset();
         if header.leader_epoch >= 0 || offset < log.start_offset() {
-            return log.has_epoch_of(header, self.has_matching_source);
+            return log.has_epoch_of(header, self.source != Source::Uncompared);
         }
 
         // One of Kafka's old messages has no epoch, so it could be a failed write of a former leader.
-        Ok(self.has_matching_source || offset < common_end)
+        Ok(match self.source {
+            Source::Leader => true,
+            Source::Follower => offset < common_end || log.epoch_at(offset)?.is_none(),
+            Source::Uncompared => offset < common_end,
+        })
     }
 
     fn takes_values_of(&self, header: &BatchHeader) -> bool {

@@ -307,6 +307,11 @@ impl Followers {
         !self.is_in_sync(id) && self.followers.iter().any(|follower| follower.id == id && follower.is_counted_on)
     }
 
+    /// In this leader epoch.
+    pub fn has_fetched(&self, id: BrokerId) -> bool {
+        self.followers.iter().any(|follower| follower.id == id && follower.end_offset != UNKNOWN)
+    }
+
     pub fn contains(&self, id: BrokerId) -> bool {
         self.followers.iter().any(|follower| follower.id == id)
     }

@@ -31,7 +31,7 @@ use super::rows;
 use crate::cluster::PartitionState;
 use crate::log::LogError;
 use crate::log::compaction::purged_end_row;
-use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch};
+use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch, Source};
 use crate::log::repair::{has_free_offsets, remove_false_commits, restore_commit_markers};
 use crate::store::check::GAP_IS_RECORDED;
 use crate::store::{Replacement, StateRow};
@@ -191,6 +191,8 @@ struct Attempt<'a> {
     connections: Connections<'a>,
     /// Whether the leader has confirmed that this log is a beginning of its own.
     follows_leader: bool,
+    /// This log has no epochs, and the fetcher has not compared it yet. So the leader's old messages may be refused.
+    awaits_proof: bool,
     /// Whether offsets without records are normal in this log.
     is_compacted: bool,
     /// Below this offset, each run gets a patch of its own, so that a lost run holds up no other.
@@ -223,6 +225,7 @@ impl<'a> Attempt<'a> {
             others,
             connections,
             follows_leader,
+            awaits_proof: false,
             is_compacted,
             singly_below,
             to_follow: Vec::new(),
@@ -239,8 +242,12 @@ impl<'a> Attempt<'a> {
         partition.check_awaited().await?;
         self.store_copied_holes().await?;
         self.ask_newcomers().await?;
-        // Without a gap, the fetcher changes the log.
-        if partition.gap().is_some() && self.others.contains(&self.state.leader) {
+        let has_other_leader = self.others.contains(&self.state.leader);
+        if has_other_leader && log.latest_epoch()?.is_none() {
+            self.follows_leader = partition.is_compared_in(self.state.leader_epoch);
+            self.awaits_proof = !self.follows_leader;
+        } else if has_other_leader && partition.gap().is_some() {
+            // Without a gap, the fetcher changes the log.
             self.follows_leader = self.compare_with_leader().await?;
         }
         self.is_compacted |= !partition.damage().follows_replicas.is_empty();
@@ -570,10 +577,8 @@ impl<'a> Attempt<'a> {
 
             let bytes_before = patch.added_bytes();
             let is_leader = self.follows_leader && source == self.state.leader;
-            patch.has_matching_source = is_leader || (self.leads() && self.state.isr.contains(&source));
             patch.replaces_compacted = is_refill && is_leader;
             let answer = self.copy(source, patch).await?;
-            patch.has_matching_source = false;
             patch.replaces_compacted = false;
             is_refilled |= is_refill && is_leader && answer == Answer::Whole;
 
@@ -618,8 +623,27 @@ impl<'a> Attempt<'a> {
         self.state.leader == self.replicator.replicas.broker_id()
     }
 
+    /// A follower compares its log before it fetches.
+    fn kind_of(&self, source: BrokerId) -> Source {
+        if self.follows_leader && source == self.state.leader {
+            Source::Leader
+        } else if self.leads() && (self.state.isr.contains(&source) || self.partition.has_fetched(source)) {
+            Source::Follower
+        } else {
+            Source::Uncompared
+        }
+    }
+
+    /// Whether old messages that a patch has refused may be accepted once the two logs are compared. A damaged leader
+    /// does not wait for that, because the follower's comparison waits for its repair.
+    fn may_accept_later(&self, patch: &Patch, offset: i64) -> Result<bool, LogError> {
+        let awaits_follower = self.leads() && patch.source == Source::Uncompared && patch.damage.is_none();
+        Ok(self.awaits_proof || (awaits_follower && self.partition.log().epoch_at(offset)?.is_none()))
+    }
+
     /// Adds what one replica has to the patch.
     async fn copy(&mut self, source: BrokerId, patch: &mut Patch) -> Result<Answer, ReplicaError> {
+        patch.source = self.kind_of(source);
         let (mut at, mut answer) = (patch.offsets.start, Answer::Whole);
         // A compacted batch may lack records without lacking offsets.
         while let Some(from) = if self.is_compacted { Some(at) } else { patch.first_missing(at) }
@@ -651,7 +675,10 @@ impl<'a> Attempt<'a> {
                 Err(LogError::Batch(_)) => return Ok(Answer::Silent),
                 added => added?,
             };
-            if added.differs && !(self.follows_leader && source == self.state.leader) {
+            if added.differs && self.may_accept_later(patch, from)? {
+                return Ok(Answer::Silent);
+            }
+            if added.differs && patch.source != Source::Leader {
                 answer = Answer::Partial;
             }
             let Some(end_offset) = added.end_offset.filter(|end| *end > from) else { return Ok(Answer::Silent) };

@@ -125,6 +125,14 @@ impl History {
         .await;
     }
 
+    /// As after a swap from Kafka's old message formats, which have no transactions either.
+    async fn begin_without_epochs(&mut self) {
+        for _ in 0..STEPS {
+            self.write(None).await;
+        }
+        truncations::remove_all_epochs(&mut self.world).await;
+    }
+
     async fn end_transaction(&mut self, producer_id: i64) {
         let Some(writer) = self.writers.get_mut(&producer_id).filter(|writer| writer.sequence > 0) else { return };
         let committed = !self.world.random.once_in(3);
@@ -198,6 +206,11 @@ impl History {
                 let _ = place.store.replace(replacement).await;
             }
         }
+    }
+
+    async fn store_high_watermarks(&self) {
+        sleep(Duration::from_secs(1)).await;
+        self.world.hosted().iter().for_each(|(.., replica)| replica.store_high_watermark());
     }
 
     fn expire_producers(&self) {

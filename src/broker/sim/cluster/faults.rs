@@ -263,7 +263,7 @@ impl World {
     }
 
     /// Another three brokers shall have the replicas of a partition.
-    fn move_partition(&mut self) {
+    pub fn move_partition(&mut self) {
         let Some(leader) = self.quorum.running().into_iter().find(|node| node.is_leader() && node.has_quorum()) else {
             return;
         };

@@ -91,7 +91,7 @@ fn a_follower_never_opens_a_transaction_that_only_its_leader_has() {
 }
 
 /// As a stopped broker's log of Kafka's old message formats.
-pub(super) fn remove_epochs(world: &World, id: BrokerId) {
+fn remove_epochs(world: &World, id: BrokerId) {
     let stored = world.stored(id, 0).expect("a replica");
     for run in stored.runs() {
         let (local_id, from_offset, end_offset) = (stored.local_id, run.base_offset, run.last_offset + 1);
@@ -116,6 +116,16 @@ pub(super) fn remove_epochs(world: &World, id: BrokerId) {
     let removal = Write::State { local_id: stored.local_id, state };
     stored.disk.submit(removal, Durability::Synced, Box::new(|_| {})).expect("accepted");
     stored.disk.settle();
+}
+
+/// As at the swap, all brokers start together.
+pub(super) async fn remove_all_epochs(world: &mut World) {
+    world.heal().await;
+    for id in BROKERS {
+        world.kill(id).await;
+        remove_epochs(world, id);
+    }
+    world.heal().await;
 }
 
 #[test]
@@ -219,4 +229,32 @@ fn logs_without_epochs_keep_what_one_of_them_cannot_read() {
         });
         assert_eq!(found, None, "damage on {damaged_id}");
     }
+}
+
+/// After a rewind, the leader's high watermark does not show that its records are those of this log.
+#[test]
+fn a_follower_without_epochs_is_mended_after_an_unclean_election() {
+    let found = archives::finding_in(1, async {
+        let mut world = World::new(1).await;
+        world.heal().await;
+        write(&world, "key", Some("acknowledged")).await;
+        remove_all_epochs(&mut world).await;
+
+        let [_, damaged, elected] = roles(&world);
+        world.seen.lock().is_unclean = true;
+        world.stop(elected).await;
+        world.quorum.up(elected).await;
+        sleep(SETTLED).await;
+        write(&world, "other", Some("lost")).await;
+        world.quorum.down(elected).await;
+        elect_alone(&mut world, elected).await;
+        world.heal().await;
+
+        let stored = world.stored(damaged, 0).expect("a replica");
+        stored.disk.spoil(stored.local_id, 0, Fault::BadSector);
+        values(&replica(&world, damaged), i64::MAX);
+        sleep(SETTLED).await;
+        check_all_have(&mut world, "key", Some("acknowledged")).await;
+    });
+    assert_eq!(found, None);
 }

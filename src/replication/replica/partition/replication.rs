@@ -129,6 +129,10 @@ impl Partition {
         Ok(has_forgotten && self.may_start_over(fetch.replica))
     }
 
+    pub(in crate::replica) fn has_fetched(&self, follower: BrokerId) -> bool {
+        self.progress.followers.lock().as_ref().is_some_and(|known| known.has_fetched(follower))
+    }
+
     fn may_start_over(&self, follower: BrokerId) -> bool {
         self.progress.followers.lock().as_ref().is_some_and(|known| !known.is_counted_on(follower))
     }

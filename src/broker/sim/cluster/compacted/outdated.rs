@@ -1,10 +1,22 @@
 //! Replicas go back to a time before tombstones and markers that the others have removed, as after a power failure. Or
 //! one goes back, and another one is damaged. While they catch up, reads fail, and processes end or stand still. The third
 //! replica keeps all records. Every third history has a bucket, and in another third the cleanup policy changes.
-//! Half of them begin with records that have no leader epochs. `OUTDATED_SEEDS` sets the number of histories.
+//! Some begin with records that have no leader epochs, and the last round moves replicas.
+//! `OUTDATED_SEEDS` sets the number of histories.
 
-use super::super::truncations::remove_epochs;
 use super::*;
+
+const ROUNDS: usize = 3;
+
+/// Each includes those before it.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Allowed {
+    Faults,
+    /// New records are safe only if no other replica goes back later.
+    Writes,
+    /// Another round would not know who has the replicas.
+    Moves,
+}
 
 impl History {
     async fn work_for(&mut self, steps: usize) {
@@ -25,19 +37,6 @@ impl History {
             hosted.find(|(id, number, one)| *number == 1 && one.leadership().leader == *id).expect("a leader");
         let (_, wait) = leader.append(batch, &[info], AppendOrigin::Client, Acks::All, -1, None).expect("appended");
         wait.done().await.expect("acknowledged");
-    }
-
-    /// As after a swap from Kafka's old message formats, which have no transactions either.
-    async fn begin_without_epochs(&mut self) {
-        for _ in 0..STEPS {
-            self.write(None).await;
-        }
-        self.heal_and_check().await;
-        for id in BROKERS {
-            self.world.kill(id).await;
-            remove_epochs(&self.world, id);
-        }
-        self.heal_and_check().await;
     }
 
     async fn choose_policy(&mut self, may_delete: bool) {
@@ -92,11 +91,11 @@ impl History {
         }
     }
 
-    /// `unreliable` may lose what it has not synced. New records are safe only if no other replica goes back later.
-    async fn hinder(&mut self, unreliable: BrokerId, may_write: bool) {
+    /// `unreliable` may lose what it has not synced.
+    async fn hinder(&mut self, unreliable: BrokerId, allowed: Allowed) {
         for _ in 0..STEPS / 2 {
             let id = self.world.in_any_order()[0];
-            match self.world.random.below(20) {
+            match self.world.random.below(22) {
                 0 => self.world.kill(id).await,
                 1 => {
                     self.world.kill(unreliable).await;
@@ -118,7 +117,11 @@ impl History {
                     self.world.quorum.heal();
                     self.world.processes.lock().values().for_each(|process| process.life.go_on());
                 }
-                13..15 if may_write => self.write(None).await,
+                13..15 if allowed >= Allowed::Writes => self.write(None).await,
+                15..18 if allowed == Allowed::Moves => {
+                    self.world.join().await;
+                    self.world.move_partition();
+                }
                 _ => self.world.start(id).await,
             }
 
@@ -134,7 +137,7 @@ async fn run(seed: u64) {
     let remote = has_bucket.then(|| archives::Remote::compacted(seed));
     let mut history = History::of(World { remote, ..World::switched_off(seed) }.switch_on().await).await;
     history.fill_other_partition().await;
-    for round in 0..3 {
+    for round in 0..ROUNDS {
         history.choose_policy(changes_policy).await;
         let [first, second, _] = history.world.in_any_order()[..] else { panic!("three brokers") };
         let [first_copy, second_copy] = if round == 0 && seed % 2 == 1 && !has_bucket {
@@ -151,12 +154,12 @@ async fn run(seed: u64) {
 
         if history.world.random.once_in(2) {
             history.go_back(second, second_copy).await;
-            history.hinder(second, false).await;
+            history.hinder(second, Allowed::Faults).await;
         } else {
             history.damage(second).await;
         }
         history.go_back(first, first_copy).await;
-        history.hinder(first, true).await;
+        history.hinder(first, if round + 1 < ROUNDS { Allowed::Writes } else { Allowed::Moves }).await;
         history.heal_and_check().await;
     }
 }
@@ -243,7 +246,7 @@ fn an_outdated_log_without_epochs_is_copied_anew() {
             history.begin_without_epochs().await;
             let [_, other, outdated] = divergence::roles(&history.world);
             // It would drop records that it does not know as committed.
-            divergence::replica(&history.world, outdated).store_high_watermark();
+            history.store_high_watermarks().await;
             sleep(Duration::from_secs(1)).await;
             let copy = history.world.machines.lock()[&outdated].copy_of_running();
             history.purge().await;

@@ -19,8 +19,7 @@ impl History {
         }
 
         if self.world.random.once_in(2) {
-            sleep(Duration::from_secs(1)).await;
-            self.world.hosted().iter().for_each(|(.., replica)| replica.store_high_watermark());
+            self.store_high_watermarks().await;
         }
     }
 
@@ -99,6 +98,11 @@ pub async fn run(seed: u64) {
     let mut history = History::new(seed).await;
     history.world.seen.lock().is_unclean = true;
     set_policy(&history.world, "compact").await;
+    if seed % 2 == 1 {
+        history.begin_without_epochs().await;
+        // Without an epoch, nothing else tells a record that the leader has compacted away from a failed write.
+        history.store_high_watermarks().await;
+    }
 
     for _ in 0..ROUNDS {
         history.work_and_end_transactions().await;
