@@ -20,6 +20,7 @@ mod late_brokers;
 mod machine;
 mod memory_snapshots;
 mod network;
+mod setbacks;
 mod transactions;
 mod truncations;
 

@@ -12,6 +12,7 @@ mod deleted_keys;
 mod last_copies;
 mod ledger;
 mod losses;
+mod outdated;
 mod paused_collector;
 
 pub use last_copies::with_overrides;

@@ -1,7 +1,6 @@
 //! Replicas go back to a time before tombstones and markers that the others have removed, as after a power failure. Or
-//! one goes back, and another one is damaged. While they catch up, reads fail, and processes end or stand still. The third
-//! replica keeps all records. Every third history has a bucket, and in another third the cleanup policy changes.
-//! Some begin with records that have no leader epochs, and the last round moves replicas.
+//! one goes back, and another one is damaged (`setbacks.rs`). Every third history has a bucket, and in another third the
+//! cleanup policy changes. Some begin with records that have no leader epochs, and the last round moves replicas.
 //! `OUTDATED_SEEDS` sets the number of histories.
 
 use super::*;
@@ -62,72 +61,22 @@ impl History {
     async fn copy_later(&mut self, id: BrokerId) -> Machine {
         let steps = self.world.random.below(STEPS as u64) as usize;
         self.work_for(steps).await;
-        self.world.machines.lock()[&id].copy_of_running()
+        self.world.copy_of(id)
     }
 
-    async fn go_back(&mut self, id: BrokerId, copy: Machine) {
-        self.world.kill(id).await;
-        self.world.note(format!("{id} goes back"));
-        self.world.machines.lock().insert(id, copy);
-        if self.world.random.once_in(2) {
-            self.world.start(id).await;
-            if self.world.random.once_in(2) {
-                self.damage(id).await;
-            }
-        }
-    }
-
-    async fn damage(&mut self, id: BrokerId) {
-        let Some(stored) = self.world.stored(id, 0) else { return };
-        for run in stored.runs() {
-            if self.world.random.once_in(3) {
-                stored.disk.spoil(stored.local_id, run.base_offset, Fault::BadSector);
-                self.world.note(format!("{id} has a bad sector at {}-{}", run.base_offset, run.last_offset));
-            }
-        }
-        if self.world.random.once_in(3) {
-            self.world.stop(id).await;
-            self.world.repair(id).await;
-        }
-    }
-
-    /// `unreliable` may lose what it has not synced.
     async fn hinder(&mut self, unreliable: BrokerId, allowed: Allowed) {
         for _ in 0..STEPS / 2 {
+            self.world.hinder(unreliable).await;
             let id = self.world.in_any_order()[0];
-            match self.world.random.below(22) {
-                0 => self.world.kill(id).await,
-                1 => {
-                    self.world.kill(unreliable).await;
-                    self.world.note(format!("the machine of {unreliable} loses power"));
-                    self.world.machines.lock().get_mut(&unreliable).expect("a machine").lose_power();
-                }
-                2 => self.world.quorum.noise(20, 60),
-                3 => self.world.quorum.heal(),
-                4..6 => failing_reads::switch(self.world.random.once_in(2)),
-                6 => self.compact(id).await,
-                7..10 => drop(self.replica(id).map(|(_, replica)| values(&replica, i64::MAX))),
-                10 => self.world.stand_still(),
-                11 => {
-                    self.world.note(format!("{id} is cut off"));
-                    self.world.quorum.isolate(id);
-                }
-                12 => {
-                    self.world.note("all go on".to_owned());
-                    self.world.quorum.heal();
-                    self.world.processes.lock().values().for_each(|process| process.life.go_on());
-                }
-                13..15 if allowed >= Allowed::Writes => self.write(None).await,
-                15..18 if allowed == Allowed::Moves => {
+            match self.world.random.below(16) {
+                0 => self.compact(id).await,
+                1..3 if allowed >= Allowed::Writes => self.write(None).await,
+                3..5 if allowed == Allowed::Moves => {
                     self.world.join().await;
                     self.world.move_partition();
                 }
-                _ => self.world.start(id).await,
+                _ => {}
             }
-
-            let longest_ms = [2, 20, 1500][self.world.random.below(3) as usize];
-            sleep(Duration::from_millis(self.world.random.below(longest_ms))).await;
-            self.world.note_leaders();
         }
     }
 }
@@ -142,7 +91,7 @@ async fn run(seed: u64) {
         let [first, second, _] = history.world.in_any_order()[..] else { panic!("three brokers") };
         let [first_copy, second_copy] = if round == 0 && seed % 2 == 1 && !has_bucket {
             history.begin_without_epochs().await;
-            [first, second].map(|id| history.world.machines.lock()[&id].copy_of_running())
+            [first, second].map(|id| history.world.copy_of(id))
         } else {
             history.work_for(STEPS).await;
             history.heal_and_check().await;
@@ -153,12 +102,12 @@ async fn run(seed: u64) {
         history.heal_and_check().await;
 
         if history.world.random.once_in(2) {
-            history.go_back(second, second_copy).await;
+            history.world.go_back(second, second_copy).await;
             history.hinder(second, Allowed::Faults).await;
         } else {
-            history.damage(second).await;
+            history.world.spoil_a_third(second).await;
         }
-        history.go_back(first, first_copy).await;
+        history.world.go_back(first, first_copy).await;
         history.hinder(first, if round + 1 < ROUNDS { Allowed::Writes } else { Allowed::Moves }).await;
         history.heal_and_check().await;
     }
@@ -184,7 +133,7 @@ async fn mend_before_the_quorum_knows(seed: u64) {
         history.write(Some(producer_id as i64)).await;
     }
     history.heal_and_check().await;
-    let copy = history.world.machines.lock()[&outdated].copy_of_running();
+    let copy = history.world.copy_of(outdated);
     history.purge().await;
     history.heal_and_check().await;
 
@@ -218,7 +167,7 @@ fn a_failed_read_at_the_start_leaves_no_holes_behind() {
             history.fill_other_partition().await;
             history.work_for(STEPS).await;
             let [leader, followers @ ..] = divergence::roles(&history.world);
-            let copies = followers.map(|id| (id, history.world.machines.lock()[&id].copy_of_running()));
+            let copies = followers.map(|id| (id, history.world.copy_of(id)));
             history.purge().await;
 
             for (id, copy) in copies {
@@ -248,7 +197,7 @@ fn an_outdated_log_without_epochs_is_copied_anew() {
             // It would drop records that it does not know as committed.
             history.store_high_watermarks().await;
             sleep(Duration::from_secs(1)).await;
-            let copy = history.world.machines.lock()[&outdated].copy_of_running();
+            let copy = history.world.copy_of(outdated);
             history.purge().await;
 
             history.world.kill(outdated).await;

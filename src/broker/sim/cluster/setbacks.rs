@@ -1,0 +1,75 @@
+//! Faults that take records from two replicas at once, which `faults.rs` never does. The third one must have them all.
+
+use super::*;
+use crate::sim::memory_store::Fault;
+
+impl World {
+    /// As a backup or a power failure would leave it.
+    pub fn copy_of(&self, id: BrokerId) -> Machine {
+        self.machines.lock()[&id].copy_of_running()
+    }
+
+    pub async fn go_back(&mut self, id: BrokerId, copy: Machine) {
+        self.kill(id).await;
+        self.note(format!("{id} goes back"));
+        self.machines.lock().insert(id, copy);
+        if self.random.once_in(2) {
+            self.start(id).await;
+            if self.random.once_in(2) {
+                self.spoil_a_third(id).await;
+            }
+        }
+    }
+
+    /// Sometimes people repair it.
+    pub async fn spoil_a_third(&mut self, id: BrokerId) {
+        for number in 0..PARTITIONS {
+            let Some(stored) = self.stored(id, number) else { continue };
+            for run in stored.runs() {
+                if self.random.once_in(3) {
+                    stored.disk.spoil(stored.local_id, run.base_offset, Fault::BadSector);
+                    self.note(format!("{id} has a bad sector at {number}/{}-{}", run.base_offset, run.last_offset));
+                }
+            }
+        }
+        if self.random.once_in(3) {
+            self.stop(id).await;
+            self.repair(id).await;
+        }
+    }
+
+    /// One fault and a pause, while replicas catch up. Only `unreliable` loses what it has not synced.
+    pub async fn hinder(&mut self, unreliable: BrokerId) {
+        let id = self.in_any_order()[0];
+        match self.random.below(16) {
+            0 => self.kill(id).await,
+            1 => {
+                self.kill(unreliable).await;
+                self.note(format!("the machine of {unreliable} loses power"));
+                self.machines.lock().get_mut(&unreliable).expect("a machine").lose_power();
+            }
+            2 => self.quorum.noise(20, 60),
+            3..5 => failing_reads::switch(self.random.once_in(2)),
+            // The replicas find their damage.
+            5..8 => {
+                let hosted = self.hosted().into_iter().filter(|(host, ..)| *host == id);
+                hosted.for_each(|(.., replica)| drop(values(&replica, i64::MAX)));
+            }
+            8 => self.stand_still(),
+            9 => {
+                self.note(format!("{id} is cut off"));
+                self.quorum.isolate(id);
+            }
+            10..12 => {
+                self.note("all go on".to_owned());
+                self.quorum.heal();
+                self.processes.lock().values().for_each(|process| process.life.go_on());
+            }
+            _ => self.start(id).await,
+        }
+
+        let longest_ms = [2, 20, 1500][self.random.below(3) as usize];
+        sleep(Duration::from_millis(self.random.below(longest_ms))).await;
+        self.note_leaders();
+    }
+}
