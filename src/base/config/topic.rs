@@ -76,7 +76,7 @@ static TABLE: &[ConfigKey] = keys! {
     "ottla.disk.full.policy", String, Null, OneOf(&["refuse", "delete"]), Medium, ClusterWide, Works internal:
         "Whether a full disk may delete the topic's oldest records within their retention (delete), or keeps them (refuse). Default: the broker's key of the same name.";
     "ottla.outdated.replica.policy", String, Is("wait"), OneOf(&["wait", "copy", "ignore"]), Low, ClusterWide, Works internal:
-        "What happens if the last intact copy of some records is on a replica or in a bucket that has missed tombstones. wait: nothing. copy: the others take them, and deleted keys may come back. ignore: they count as lost, but a wait that a lost object causes goes on until the object is back or the policy is copy. Set on the topic itself, copy also admits objects of doubtful origin.";
+        "What happens if the last intact copy of some records is on a replica or in a bucket that has missed tombstones. wait: nothing. copy: the others take them, and deleted keys or aborted records may come back. ignore: they count as lost, but a wait that a lost object causes goes on until the object is back or the policy is copy. Set on the topic itself, copy also admits objects of doubtful origin.";
     "ottla.schema.validation.level", String, Is("id"), OneOf(&["id", "data"]), Medium, ClusterWide, Works internal:
         "What confluent.key.schema.validation and confluent.value.schema.validation check. id: the schema is known. data: the bytes also fit it.";
     "preallocate", Boolean, Is("false"), Any, Medium, ClusterWide, Moot:

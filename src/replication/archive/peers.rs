@@ -11,6 +11,7 @@ use crate::log::partition_log::abort_markers;
 use crate::log::patch::PATCH_BYTES;
 use crate::log::transactions::AbortedTransaction;
 use crate::protocol::record_batch::Batches;
+use crate::replica::mender::transaction_list::aborted_in;
 use crate::replica::mender::{Connections, REPORTS_LOST_OBJECT};
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
@@ -54,12 +55,12 @@ impl From<PartitionData> for Reply {
             Some(ResponseError::OffsetOutOfRange) => return Self::Lacks,
             Some(_) => return Self::Silent,
         };
+        let aborted = aborted_in(&data);
         let Some(batches) = data.records.filter(|batches| !batches.is_empty()) else { return Self::Silent };
 
-        let aborted = data.aborted_transactions.iter().flatten().map(|one| (one.producer_id.0, one.first_offset));
         Self::Has(Offered {
             batches,
-            aborted: aborted.collect(),
+            aborted,
             log_start_offset: data.log_start_offset,
             last_stable_offset: data.last_stable_offset,
             high_watermark: data.high_watermark,

@@ -9,6 +9,7 @@
 
 mod compact_like;
 mod lost_batches;
+mod outcomes;
 mod remains;
 mod returned;
 
@@ -56,6 +57,8 @@ pub struct Patch {
     pub source: Source,
     /// Below this offset, added batches are committed where they come from, and no rewind has taken that back.
     pub source_committed_end: i64,
+    /// The transactions that have no marker there, as [`Self::open_transactions`] has them.
+    pub open_at_source: Vec<(i64, i64)>,
     /// Whether it adds only markers, and batches with tombstones.
     pub takes_only_deletions: bool,
     /// The same below this offset, except where bytes are damaged. Elsewhere compaction has removed the missing values.
@@ -86,11 +89,14 @@ pub(super) struct Batch {
 }
 
 /// What [`Patch::add`] has seen.
+#[derive(Default)]
 pub struct Added {
     /// The offset after the last batch. `None` if there was none.
     pub end_offset: Option<i64>,
     /// Some batches were of another leader epoch than this log has there.
     pub differs: bool,
+    /// Some batches were left out, because nobody could tell whether they are aborted (`outcomes.rs`).
+    pub has_undecided: bool,
 }
 
 impl Batch {
@@ -150,6 +156,7 @@ impl PartitionLog {
             replaces_compacted: false,
             source: Source::Uncompared,
             source_committed_end: 0,
+            open_at_source: Vec::new(),
             takes_only_deletions: false,
             keeps_gaps_below: 0,
             has_copied_holes_below: None,
@@ -397,7 +404,7 @@ impl Patch {
     /// Adds what is new among the batches of another replica. `aborted` is the list that came with them: producers, and
     /// the first offsets of their transactions.
     pub fn add(&mut self, log: &PartitionLog, records: &Bytes, aborted: &[(i64, i64)]) -> Result<Added, LogError> {
-        let mut added = Added { end_offset: None, differs: false };
+        let mut added = Added::default();
         let mut later = aborted.to_vec();
         later.sort_unstable_by_key(|(_, first_offset)| std::cmp::Reverse(*first_offset));
         let mut aborting = HashSet::new();
@@ -431,12 +438,13 @@ impl Patch {
                 continue;
             }
             let is_data = header.attributes.is_transactional() && !header.attributes.is_control();
-            // Compaction has removed this transaction here, or it began in a copied hole, and nothing would hide its records.
-            let is_forgotten = is_data
-                && aborting.contains(&header.producer_id)
-                && !self.is_aborted(&header)
-                && !log.is_in_open_transaction(&header)?;
-            if !is_forgotten && self.put(batch) {
+            // Compaction has removed this transaction here, or it began in a copied hole.
+            if is_data && aborting.contains(&header.producer_id) && self.would_be_visible(log, &header)? {
+                continue;
+            }
+            if is_data && self.is_undecided(log, &header)? {
+                added.has_undecided = true;
+            } else if self.put(batch) {
                 self.added_bytes += header.size_bytes();
             }
         }
@@ -473,11 +481,6 @@ impl Patch {
         let overlaps = |offsets: &Range<i64>| offsets.start <= header.last_offset() && header.base_offset < offsets.end;
         let may_be_lost = header.last_offset() >= self.keeps_gaps_below || self.damaged.iter().any(overlaps);
         may_be_lost && !self.takes_only_deletions
-    }
-
-    fn is_aborted(&self, header: &BatchHeader) -> bool {
-        let holds = |one: &AbortedTransaction| (one.first_offset..one.last_offset).contains(&header.base_offset);
-        self.aborted.iter().any(|one| one.producer_id == header.producer_id && holds(one))
     }
 
     /// Returns false if it has these offsets already.
@@ -659,12 +662,6 @@ impl Patch {
 }
 
 impl PartitionLog {
-    /// Whether this log still waits for the marker of the batch's transaction. Another replica may have it already.
-    fn is_in_open_transaction(&self, header: &BatchHeader) -> Result<bool, LogError> {
-        let first_offset = self.producer(header.producer_id)?.and_then(|known| known.current_txn_first_offset);
-        Ok(first_offset.is_some_and(|first_offset| first_offset <= header.base_offset))
-    }
-
     /// Whether this log has the same leader epoch at the batch's offsets.
     fn has_epoch_of(&self, header: &BatchHeader, is_from_matching_log: bool) -> Result<bool, LogError> {
         // The log knows no epochs before its start, which may lie within a batch.

@@ -9,6 +9,7 @@ mod connections;
 mod deleted_values;
 mod newcomers;
 mod outdated;
+pub mod transaction_list;
 
 pub use connections::Connections;
 pub(super) use connections::request;
@@ -25,6 +26,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
+use self::transaction_list::{aborted_in, open_in};
 use super::partition::{Damage, LeaderLog, Location, Outcome, Partition, ReplicaError};
 use super::replicator::Replicator;
 use super::rows;
@@ -164,11 +166,6 @@ fn is_passing(error: &ReplicaError) -> bool {
 /// Such a run may be intact, and differ from another replica's. Once it is replaced, no comparison would show that.
 fn is_unreadable(patch: &Patch) -> bool {
     patch.damage.as_ref().is_some_and(|error| !error.is_damage())
-}
-
-/// The producer and the first offset of each aborted transaction.
-fn aborted_in(data: &PartitionData) -> Vec<(i64, i64)> {
-    data.aborted_transactions.iter().flatten().map(|one| (one.producer_id.0, one.first_offset)).collect()
 }
 
 /// What another replica has said about the offsets of a patch.
@@ -671,11 +668,14 @@ impl<'a> Attempt<'a> {
                 Some(_) => return Ok(Answer::Silent),
             }
             patch.source_committed_end = if self.partition.was_rewound_after(0) { 0 } else { data.high_watermark };
+            patch.open_at_source = if self.takes_undecided(source, patch) { Vec::new() } else { open_in(&data) };
             let added = match patch.add(self.partition.log(), &records, &aborted_in(&data)) {
                 Err(LogError::Batch(_)) => return Ok(Answer::Silent),
                 added => added?,
             };
-            if added.differs && self.may_accept_later(patch, from)? {
+            // It will get the markers, unless it is outdated.
+            let awaits_markers = added.has_undecided && !patch.takes_only_deletions;
+            if awaits_markers || (added.differs && self.may_accept_later(patch, from)?) {
                 return Ok(Answer::Silent);
             }
             if added.differs && patch.source != Source::Leader {

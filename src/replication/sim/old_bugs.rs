@@ -36,6 +36,8 @@ pub enum OldBug {
     UncomparedRefill,
     /// A replica took deleted values from one that had gone back, because its metadata still had that one in the ISR.
     IsrIsUpToDate,
+    /// A mended log took aborted records for committed ones, because their transaction was still open at the source.
+    OpenIsCommitted,
     /// A replica lacked the values that it had compacted in favour of records which an unclean election then lost.
     CompactedBeforeRewind,
     /// Between two truncations, a follower had transactions open whose records only its leader had.

@@ -282,7 +282,7 @@ async fn offer(process: &Process, topic_id: Uuid, wanted: &FetchPartition) -> Re
         .offer(wanted.fetch_offset, wanted.last_fetched_epoch, wanted.current_leader_epoch, wanted.partition_max_bytes)
         .await?;
     let (epoch, end_offset) = offer.diverging.unwrap_or((-1, -1));
-    let aborted = offer.aborted.iter().map(|(producer_id, first_offset)| {
+    let aborted = offer.transactions.iter().map(|(producer_id, first_offset)| {
         AbortedTransaction::default().with_producer_id((*producer_id).into()).with_first_offset(*first_offset)
     });
     Ok(PartitionData::default()

@@ -53,13 +53,13 @@ impl Patch {
     }
 
     /// After [`Self::compact_like`]: adds the tombstones that only the other replica has, without the values beside them.
-    /// The arguments are those of [`Self::add`].
+    /// The arguments are those of [`Self::add`]. Returns false if some may be aborted, and are left out.
     pub fn add_tombstones(
         &mut self,
         log: &PartitionLog,
         records: &Bytes,
         aborted: &[(i64, i64)],
-    ) -> Result<(), LogError> {
+    ) -> Result<bool, LogError> {
         let mut wanted = Vec::new();
         let mut has_new_tombstones = false;
         for view in Batches::new(records) {
@@ -82,12 +82,13 @@ impl Patch {
             }
         }
 
-        if has_new_tombstones {
-            // The comparison has found the same history at these offsets.
-            self.source_committed_end = self.offsets.end;
-            self.add(log, &wanted.into(), aborted)?;
+        if !has_new_tombstones {
+            return Ok(true);
         }
-        Ok(())
+
+        // The comparison has found the same history at these offsets.
+        self.source_committed_end = self.offsets.end;
+        Ok(!self.add(log, &wanted.into(), aborted)?.has_undecided)
     }
 
     /// Compaction never changes the bounds of a batch.

@@ -15,7 +15,8 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use std::ops::Range;
 use tracing::{info, warn};
 
-use super::{Attempt, WHOLE_LOG_ONLY, aborted_in};
+use super::transaction_list::{aborted_in, open_in};
+use super::{Attempt, WHOLE_LOG_ONLY};
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, Patch};
 use crate::replica::rows;
@@ -158,7 +159,10 @@ impl Attempt<'_> {
                 if OldBug::ComparedOnlyValues.is_back() {
                     continue;
                 }
-                patch.add_tombstones(log, &records, &aborted_in(&data))?;
+                patch.open_at_source = open_in(&data);
+                if !patch.add_tombstones(log, &records, &aborted_in(&data))? {
+                    return Ok(false);
+                }
             }
 
             if patch.is_mending() {

@@ -42,6 +42,12 @@ impl Attempt<'_> {
             && !self.partition.damage().follows_replicas.is_empty()
     }
 
+    /// An outdated replica never learns how its open transactions have ended. They may be committed, so a person decides
+    /// about them as about its other values. Its tombstones are taken unasked, so those must not be aborted ones.
+    pub(super) fn takes_undecided(&self, source: BrokerId, patch: &Patch) -> bool {
+        self.is_outdated.get(&source) == Some(&true) && !patch.takes_only_deletions
+    }
+
     /// Copies only the tombstones and markers of an outdated replica. Returns false if it does not answer.
     pub(super) async fn copy_deletions(&mut self, source: BrokerId, patch: &mut Patch) -> Result<bool, ReplicaError> {
         patch.takes_only_deletions = true;
@@ -78,7 +84,7 @@ impl Attempt<'_> {
         }
 
         if self.partition.note_declined() {
-            error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?patch.offsets, source, "only an outdated replica has these records, and deleted keys could come back with them. Set ottla.outdated.replica.policy for the topic or for all brokers: copy takes them, and ignore lets `ottla store repair` give them up");
+            error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?patch.offsets, source, "only an outdated replica has these records, and deleted keys or aborted records could come back with them. Set ottla.outdated.replica.policy for the topic or for all brokers: copy takes them, and ignore lets `ottla store repair` give them up");
         }
         Ok(Answer::Silent)
     }
@@ -88,7 +94,7 @@ impl Attempt<'_> {
         let answer = self.copy(source, patch).await?;
         if patch.added_bytes() > bytes_before {
             self.to_follow.push(source);
-            warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?patch.offsets, source, "only an outdated replica has these records. Deleted keys may come back with them");
+            warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?patch.offsets, source, "only an outdated replica has these records. Deleted keys or aborted records may come back with them");
         }
         Ok(answer)
     }

@@ -17,7 +17,9 @@ use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, remove_range};
 use crate::replica::comparison::{COMPARED_OFFSETS, COMPARES};
 use crate::replica::gathered::Gathered;
-use crate::replica::mender::{ASKS_FOR_REFILL, ASKS_IF_CLEAN, ASKS_IF_COMPACTED, ASKS_IF_STABLE, WHOLE_LOG_ONLY};
+use crate::replica::mender::{
+    ASKS_FOR_REFILL, ASKS_IF_CLEAN, ASKS_IF_COMPACTED, ASKS_IF_STABLE, WHOLE_LOG_ONLY, transaction_list,
+};
 use crate::store::StoreError;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
@@ -100,8 +102,8 @@ pub enum Outcome {
 #[derive(Default)]
 pub struct Offer {
     pub batches: Vec<Bytes>,
-    /// Producer and first offset of the aborted transactions among them.
-    pub aborted: Vec<(i64, i64)>,
+    /// The aborted and the open transactions among them ([`transaction_list`]).
+    pub transactions: Vec<(i64, i64)>,
     /// Whether this replica may lack some of the records between them.
     pub is_partial: bool,
     /// As [`super::Location::Diverges`].
@@ -622,8 +624,8 @@ impl Partition {
             return Err(LogError::OffsetOutOfRange { offset: from_offset, start, end }.into());
         }
         let has_holes = self.look_at_damage(|damage| damage.has_holes);
-        let end = if max_bytes == COMPARES { end.min(from_offset.max(start) + COMPARED_OFFSETS) } else { end };
-        let mut patch = self.log.begin_patch(from_offset.max(start)..end, PATCH_RUNS).await?;
+        let until = if max_bytes == COMPARES { end.min(from_offset.max(start) + COMPARED_OFFSETS) } else { end };
+        let mut patch = self.log.begin_patch(from_offset.max(start)..until, PATCH_RUNS).await?;
         // Truncated records would look like a gap of compaction.
         self.log.check_untruncated(truncations)?;
         if self.is_evicted(from_offset) {
@@ -645,9 +647,10 @@ impl Partition {
         // A comparison must tell damage, which the other replica may mend, from records that are given up.
         let may_lack_more = max_bytes != COMPARES && (has_holes || from_offset < self.log.start_offset());
         let is_partial = !is_intact || lacks_values || may_lack_more;
+        let open = patch.open_transactions(&self.log, end)?;
         let (batches, aborted) = patch.offer(&self.log)?;
-        let aborted = aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect();
-        Ok(Offer { batches, aborted, is_partial, ..Offer::default() })
+        let aborted: Vec<_> = aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect();
+        Ok(Offer { batches, transactions: transaction_list::join(&aborted, &open), is_partial, ..Offer::default() })
     }
 
     /// This replica leads, and others are in sync or let in again. Until now, nobody could take over.

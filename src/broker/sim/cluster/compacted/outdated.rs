@@ -58,6 +58,22 @@ impl History {
         }
     }
 
+    /// Leaves a transaction of each producer open, on all replicas.
+    async fn begin_transactions(&mut self) {
+        for producer_id in (0..TRANSACTIONAL_PRODUCERS).cycle().take(20) {
+            self.write(None).await;
+            self.write(Some(producer_id as i64)).await;
+        }
+        self.heal_and_check().await;
+    }
+
+    fn spoil_all(&self, id: BrokerId) {
+        let stored = self.world.stored(id, 0).expect("a replica");
+        for run in stored.runs() {
+            stored.disk.spoil(stored.local_id, run.base_offset, Fault::BadSector);
+        }
+    }
+
     async fn copy_later(&mut self, id: BrokerId) -> Machine {
         let steps = self.world.random.below(STEPS as u64) as usize;
         self.work_for(steps).await;
@@ -128,19 +144,12 @@ async fn mend_before_the_quorum_knows(seed: u64) {
     let mut history = History::new(seed).await;
     set_policy(&history.world, "compact").await;
     let [_, damaged, outdated] = divergence::roles(&history.world);
-    for producer_id in (0..TRANSACTIONAL_PRODUCERS).cycle().take(20) {
-        history.write(None).await;
-        history.write(Some(producer_id as i64)).await;
-    }
-    history.heal_and_check().await;
+    history.begin_transactions().await;
     let copy = history.world.copy_of(outdated);
     history.purge().await;
     history.heal_and_check().await;
 
-    let stored = history.world.stored(damaged, 0).expect("a replica");
-    for run in stored.runs() {
-        stored.disk.spoil(stored.local_id, run.base_offset, Fault::BadSector);
-    }
+    history.spoil_all(damaged);
     history.world.kill(outdated).await;
     history.world.machines.lock().insert(outdated, copy);
     history.world.start(outdated).await;
@@ -155,6 +164,74 @@ fn a_replica_that_has_gone_back_is_outdated_while_it_is_still_in_the_isr() {
 
     let found = OldBug::IsrIsUpToDate.put_back(|| (0..100).find_map(finding));
     assert!(found.as_ref().is_some_and(|said| said.contains("instead of")), "{found:?}");
+}
+
+/// It has given values, so its tombstones must follow. Some of those are in transactions that were aborted later.
+async fn go_back_while_giving_values(seed: u64) {
+    let mut history = History::new(seed).await;
+    set_policy(&history.world, "compact").await;
+    let [source, damaged, _] = divergence::roles(&history.world);
+    history.work_for(STEPS).await;
+    history.begin_transactions().await;
+    let copy = history.world.copy_of(source);
+    history.purge().await;
+    history.heal_and_check().await;
+
+    history.world.spoil_a_third(damaged).await;
+    history.world.start(damaged).await;
+    divergence::until(|| history.replica(damaged).is_some()).await;
+    let replica = divergence::replica(&history.world, damaged);
+    values(&replica, i64::MAX);
+    divergence::until(|| replica.gap().is_none() || replica.damage().follows_replicas.contains(&source)).await;
+    history.world.kill(source).await;
+    history.world.machines.lock().insert(source, copy);
+    history.heal_and_check().await;
+}
+
+/// The new copy has never seen the aborted records, and the replica that lags has not seen their marker.
+async fn mend_copy_from_lagging_replica(seed: u64) {
+    let mut history = History::new(seed).await;
+    set_policy(&history.world, "compact").await;
+    let [leader, copy, lagging] = divergence::roles(&history.world);
+    history.begin_transactions().await;
+    history.world.stop(lagging).await;
+    history.world.quorum.up(lagging).await;
+    for producer_id in 0..TRANSACTIONAL_PRODUCERS {
+        history.end_transaction(producer_id as i64).await;
+    }
+    history.expire_producers();
+    history.compact(leader).await;
+
+    history.world.stop(copy).await;
+    history.world.machines.lock().get_mut(&copy).expect("a machine").empty(&mut Random::new(seed));
+    history.world.start(copy).await;
+    sleep(divergence::SETTLED).await;
+
+    history.world.quorum.cut(lagging, leader);
+    history.world.start(lagging).await;
+    sleep(divergence::SETTLED).await;
+    history.spoil_all(copy);
+    values(&divergence::replica(&history.world, copy), i64::MAX);
+    sleep(divergence::SETTLED).await;
+    history.heal_and_check().await;
+}
+
+fn check_open_transactions(history: impl AsyncFn(u64)) {
+    let finding = |seed| archives::finding_in(seed, history(seed));
+    assert_eq!((0..8).find_map(finding), None);
+
+    let found = OldBug::OpenIsCommitted.put_back(|| (0..100).find_map(finding));
+    assert!(found.as_ref().is_some_and(|said| said.contains("instead of")), "{found:?}");
+}
+
+#[test]
+fn no_aborted_tombstone_comes_from_a_source_that_goes_back() {
+    check_open_transactions(go_back_while_giving_values);
+}
+
+#[test]
+fn no_aborted_record_comes_from_a_source_that_lacks_the_marker() {
+    check_open_transactions(mend_copy_from_lagging_replica);
 }
 
 /// The outdated replicas would offer deleted values for the gaps of compaction, and the leader would wait for a decision.

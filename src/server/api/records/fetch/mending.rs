@@ -65,7 +65,7 @@ fn read_of(partition: &Partition, offer: Offer) -> Read {
         last_stable_offset: partition.known_stable_offset(),
         log_start_offset: offer.evicted_below.unwrap_or(partition.start_offset()),
         records: records.into(),
-        aborted: offer.aborted,
+        aborted: offer.transactions,
         diverging: offer.diverging,
         ..Read::default()
     }
