@@ -213,7 +213,7 @@ impl Settings {
             self.set_cluster_id(id);
         }
         if matches!(image, ContainerImage::Wurstmeister) {
-            listeners::of_hosts_and_ports(&mut reading, |key| self.contains(key))?;
+            listeners::of_hosts_and_ports(&mut reading, |key| self.get(key).map(str::to_owned))?;
         }
         let zookeeper = reading.get("KAFKA_CFG_ZOOKEEPER_CONNECT").or_else(|| reading.get("KAFKA_ZOOKEEPER_CONNECT"));
         self.zookeeper_variable = zookeeper.map(str::to_owned);

@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use crate::adopt::Adopted;
+use crate::config::container::is_for_logins;
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings, TopicConfig, kafka_folder};
 
 /// Without `KAFKA_` or `KAFKA_CFG_`.
@@ -18,6 +20,8 @@ const OF_RETENTION: [&str; 9] = [
     "UNCLEAN_LEADER_ELECTION_ENABLE",
 ];
 const OF_ACCESS: [&str; 3] = ["AUTHORIZER_CLASS_NAME", "ALLOW_EVERYONE_IF_NO_ACL_FOUND", "SUPER_USERS"];
+/// The ends of the names that decide who logs in, and as whom. They may have a listener's prefix.
+const OF_LOGINS: [&str; 3] = ["SASL_JAAS_CONFIG", "SSL_PRINCIPAL_MAPPING_RULES", "PRINCIPAL_TO_LOCAL_RULES"];
 /// Bitnami reads these in both spellings.
 const ALIASES: [&str; 2] = ["LOG_RETENTION_HOURS", "LOG_RETENTION_BYTES"];
 
@@ -32,7 +36,7 @@ pub(super) fn check(
 ) -> Result<(), ConfigError> {
     let key = if settings.contains("log.dirs") { "log.dirs" } else { "log.dir" };
     let Some(folder) = settings.get(key).and_then(|all| all.split(',').next()).map(Path::new) else { return Ok(()) };
-    if !kafka_folder::is_of_kafka(folder) || kafka_folder::home_of(folder).exists() {
+    if !kafka_folder::is_of_kafka(folder) {
         return Ok(());
     }
 
@@ -43,7 +47,33 @@ pub(super) fn check(
             Some(Origin::File(_)) => true,
             _ => false,
         };
-    check_against(was_bitnami, settings, file, variables)
+    let Err(refusal) = check_users(was_bitnami, settings, variables)
+        .and_then(|()| check_against(was_bitnami, settings, file, variables))
+    else {
+        return Ok(());
+    };
+
+    // After the way back, a start adopts the records anew. The start itself reports what keeps it from telling.
+    let is_pending = |config| Adopted::is_pending(&config).unwrap_or(false);
+    let is_swap = !kafka_folder::home_of(folder).exists() || BrokerConfig::new(settings.clone()).is_ok_and(is_pending);
+    if is_swap { Err(refusal) } else { Ok(()) }
+}
+
+/// Only Bitnami's image makes users of `KAFKA_CLIENT_USERS` and its like.
+fn check_users(was_bitnami: bool, settings: &Settings, variables: &[(String, String)]) -> Result<(), ConfigError> {
+    let is_derived = |(key, value, origin): (&str, &str, Origin)| {
+        key.ends_with("sasl.jaas.config") && value.contains(" user_") && matches!(origin, Origin::ContainerImage(_))
+    };
+    if was_bitnami || (settings.declared_users().is_empty() && !settings.entries().any(is_derived)) {
+        return Ok(());
+    }
+
+    let names = variables.iter().map(|(variable, _)| variable.as_str());
+    let names: Vec<&str> = names.filter(|variable| is_for_logins(variable) && variable.contains("_USER")).collect();
+    Err(ConfigError::Relation(format!(
+        "the image that has written these records makes no users of Bitnami's variables, but Ottla would let them log in. Remove them and their passwords: {}. If it was Bitnami's image, name the folder in KAFKA_CFG_LOG_DIRS",
+        names.join(", ")
+    )))
 }
 
 fn check_against(
@@ -55,7 +85,10 @@ fn check_against(
     let (ignored_prefix, read_prefix) = if was_bitnami { (PLAIN, BITNAMI) } else { (BITNAMI, PLAIN) };
     let was_ignored = |variable: &str| {
         let name = variable.strip_prefix(ignored_prefix).unwrap_or_default();
-        (OF_RETENTION.contains(&name) || OF_ACCESS.contains(&name)) && !(was_bitnami && ALIASES.contains(&name))
+        let is_checked = OF_RETENTION.contains(&name) || OF_ACCESS.contains(&name) || is_of_logins(name);
+        // The longer prefix begins with the shorter one.
+        let was_read = was_bitnami && (variable.starts_with(BITNAMI) || ALIASES.contains(&name));
+        is_checked && !was_read
     };
     let in_force = settings.entries().filter_map(|(_, _, origin)| match origin {
         Origin::Environment(variable) if was_ignored(&variable) => Some(variable),
@@ -71,7 +104,7 @@ fn check_against(
     of_kafka.load_environment(variables.iter().filter(|(variable, _)| !was_ignored(variable)).cloned())?;
     let harm = if keeps_less(&retention_of(settings)?, &retention_of(&of_kafka)?) {
         "keep less"
-    } else if allows_more(settings, &of_kafka) {
+    } else if allows_more(settings, &of_kafka) || has_other_logins(settings, &of_kafka) {
         "allow more"
     } else {
         return Ok(());
@@ -101,6 +134,19 @@ fn allows_more(one: &Settings, other: &Settings) -> bool {
 
     let had_authorizer = !text(other, "authorizer.class.name").is_empty();
     had_authorizer && ((allows_all(one) && !allows_all(other)) || text(one, "super.users").split(';').any(is_new))
+}
+
+fn is_of_logins(name: &str) -> bool {
+    OF_LOGINS.iter().any(|end| name.ends_with(end))
+}
+
+fn has_other_logins(one: &Settings, other: &Settings) -> bool {
+    let protocols = ["listeners", "listener.security.protocol.map"].map(|key| one.get(key).unwrap_or_default());
+    let has_logins = protocols.iter().any(|text| text.contains("SASL") || text.contains("SSL"));
+    let differs = |(key, value, _): (&str, &str, Origin)| {
+        is_of_logins(&key.to_uppercase().replace('.', "_")) && other.get(key) != Some(value)
+    };
+    has_logins && one.entries().any(differs)
 }
 
 fn keeps_less(one: &BrokerConfig, other: &BrokerConfig) -> bool {
@@ -142,9 +188,27 @@ mod tests {
             (true, "KAFKA_CFG_AUTHORIZER_CLASS_NAME=a KAFKA_SUPER_USERS=User:ANONYMOUS", true),
             (true, "KAFKA_CFG_AUTHORIZER_CLASS_NAME=a KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=false", false),
             (true, "KAFKA_AUTHORIZER_CLASS_NAME=a KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true", false),
+            (true, "KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:1 KAFKA_SASL_JAAS_CONFIG=old", true),
+            (true, "KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:1 KAFKA_CFG_SASL_JAAS_CONFIG=own", false),
+            (true, "KAFKA_CFG_LISTENERS=PLAINTEXT://:1 KAFKA_SSL_PRINCIPAL_MAPPING_RULES=old", false),
         ] {
             let (settings, variables) = read(given);
             assert_eq!(check_against(was_bitnami, &settings, None, &variables).is_err(), is_refused, "{given}");
+        }
+    }
+
+    #[test]
+    fn no_user_comes_from_variables_that_another_image_has_ignored() {
+        let users = "KAFKA_CLIENT_USERS=admin KAFKA_CLIENT_PASSWORDS=old";
+        for (was_bitnami, protocol, mechanism, is_refused) in [
+            (false, "SASL_PLAINTEXT", "PLAIN", true),
+            (false, "SASL_PLAINTEXT", "SCRAM-SHA-256", true),
+            (true, "SASL_PLAINTEXT", "SCRAM-SHA-256", false),
+            (false, "PLAINTEXT", "PLAIN", false),
+        ] {
+            let given = format!("{users} KAFKA_LISTENERS={protocol}://:1 KAFKA_SASL_ENABLED_MECHANISMS={mechanism}");
+            let (settings, variables) = read(&given);
+            assert_eq!(check_users(was_bitnami, &settings, &variables).is_err(), is_refused, "{given}");
         }
     }
 
@@ -162,7 +226,12 @@ mod tests {
         let (of_others, all) = read(&format!("KAFKA_LOG_DIRS={} KAFKA_LOG_RETENTION_MS=5", folder.path().display()));
         assert!(check(&of_others, None, &all).is_ok(), "Bitnami has not written this folder");
 
-        std::fs::create_dir(folder.path().join(kafka_folder::HOME)).unwrap();
+        // An empty home is left of a swap that has not got far.
+        let home = folder.path().join(kafka_folder::HOME);
+        std::fs::create_dir(&home).unwrap();
+        assert!(check(&settings, None, &variables).is_err());
+
+        std::fs::create_dir(home.join("quorum")).unwrap();
         assert!(check(&settings, None, &variables).is_ok());
     }
 }

@@ -38,8 +38,11 @@ pub(super) fn derive(reading: &mut Reading, other: impl Fn(&str) -> Option<Strin
 }
 
 /// Reads wurstmeister's `KAFKA_PORT`, `KAFKA_HOST_NAME`, `KAFKA_ADVERTISED_HOST_NAME`, `KAFKA_ADVERTISED_PORT` and the
-/// variables for protocol names. `is_in_file` says whether a mounted file has a key.
-pub(super) fn of_hosts_and_ports(reading: &mut Reading, is_in_file: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
+/// variables for protocol names. `of_file` gives the values of a mounted file.
+pub(super) fn of_hosts_and_ports(
+    reading: &mut Reading,
+    of_file: impl Fn(&str) -> Option<String>,
+) -> Result<(), ConfigError> {
     let mut take = |name: &str| reading.variables.remove(name).filter(|value| !value.trim().is_empty());
     let given = [
         take("KAFKA_HOST_NAME"),
@@ -51,8 +54,9 @@ pub(super) fn of_hosts_and_ports(reading: &mut Reading, is_in_file: impl Fn(&str
     ];
     let is_any_given = given.iter().any(Option::is_some);
     let [host, port, advertised_host, advertised_port, protocol, advertised_protocol] = given;
-    let has_listeners = reading.get("KAFKA_LISTENERS").is_some() || is_in_file("listeners");
-    let has_advertised = reading.get("KAFKA_ADVERTISED_LISTENERS").is_some() || is_in_file("advertised.listeners");
+    let has_listeners = reading.get("KAFKA_LISTENERS").is_some() || of_file("listeners").is_some();
+    let has_advertised =
+        reading.get("KAFKA_ADVERTISED_LISTENERS").is_some() || of_file("advertised.listeners").is_some();
     // The image ignores these variables if listeners are given.
     let binds = host.is_some() || port.is_some();
     if !is_any_given || (has_advertised && (has_listeners || !binds)) {
@@ -77,7 +81,8 @@ pub(super) fn of_hosts_and_ports(reading: &mut Reading, is_in_file: impl Fn(&str
             }
         }
         None => {
-            listeners.push(format!("PLAINTEXT://{host}:{port}"));
+            let host = if host.is_empty() { of_file("host.name").unwrap_or_default() } else { host };
+            listeners.push(format!("PLAINTEXT://{}:{port}", host.trim()));
             // Without a host, clients are told the address that they connected to.
             if !advertised_host.is_empty() {
                 advertised.push(format!("PLAINTEXT://{advertised_host}:{advertised_port}"));

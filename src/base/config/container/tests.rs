@@ -142,6 +142,15 @@ fn wurstmeisters_host_name_replaces_no_listeners_of_a_mounted_file() {
 }
 
 #[test]
+fn wurstmeisters_listener_stays_at_the_host_name_of_a_mounted_file() {
+    let mut settings = Settings::default();
+    settings.set("host.name", "127.0.0.1", Origin::Override);
+
+    settings.load_environment([("KAFKA_ADVERTISED_HOST_NAME".to_owned(), "localhost".to_owned())]).unwrap();
+    assert_eq!(settings.get("listeners"), Some("PLAINTEXT://127.0.0.1:9092"));
+}
+
+#[test]
 fn wurstmeisters_file() {
     let by_host = config(&[
         ("KAFKA_ADVERTISED_HOST_NAME", "192.168.99.100"),
