@@ -228,9 +228,13 @@ def test_javas_option_for_ipv4_keeps_ipv6_closed(tmp_path: pathlib.Path, monkeyp
     with Site.stored("4.3", tmp_path) as site:
         node = site.node
         node.changes["listeners"] = node.settings()["listeners"].replace(node.bootstrap, f":{node.port}")
+        registry_port = brokers.free_port()
+        node.changes["ottla.registry.address"] = f":{registry_port}"
         with site.ottla() as [broker]:
             broker.wait_for("it is ready", lambda: " ready " in broker.log())
             assert f'"PLAINTEXT": 0.0.0.0:{node.port}' in broker.log()
+            # A socket for both families is not in this list.
+            assert f" 00000000:{registry_port:04X} " in pathlib.Path("/proc/net/tcp").read_text()
 
 
 @pytest.mark.parametrize(("choice", "last"), [("kafka", "second life"), ("ottla", "by Ottla")])

@@ -12,6 +12,7 @@ mod remote;
 mod security;
 mod validate;
 
+use super::java_options::system_property;
 use super::key::{ConfigKey, FromValue, Value, split_list};
 use super::listener::{self, BindAddress, Listener, Listeners, Voter};
 use super::topic::TopicConfig;
@@ -535,13 +536,24 @@ impl BrokerConfig {
     /// The address for HTTP; `None` turns it off.
     pub fn metrics_address(&self) -> Option<BindAddress> {
         let text = self.values.get("metrics.address").and_then(String::from_value)?;
-        listener::http_address(&text).flatten()
+        self.http_address(&text)
     }
 
     /// The schema registry's own address, if it is on and has one.
     pub fn registry_address(&self) -> Option<BindAddress> {
         let text = self.values.get("ottla.registry.address").and_then(String::from_value)?;
-        listener::http_address(&text).flatten().filter(|_| self.registry_enable)
+        self.http_address(&text).filter(|_| self.registry_enable)
+    }
+
+    fn http_address(&self, text: &str) -> Option<BindAddress> {
+        let BindAddress { host, port } = listener::http_address(text).flatten()?;
+        Some(BindAddress { host: host.or_else(|| self.is_ipv4_only().then(|| "0.0.0.0".to_owned())), port })
+    }
+
+    /// Java's `-Djava.net.preferIPv4Stack=true`. Firewalls and ACLs of such a broker may know only IPv4 addresses.
+    pub fn is_ipv4_only(&self) -> bool {
+        let value = system_property(self.static_settings().java_options(), "java.net.preferIPv4Stack");
+        value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     pub fn console(&self) -> ConsoleMode {

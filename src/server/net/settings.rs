@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::broker::BrokerConfig;
-use crate::config::java_options::system_property;
 use crate::config::listener::BindAddress;
 use crate::security::tls::ServerTls;
 use crate::types::rate::{RateWindow, UNLIMITED};
@@ -69,7 +68,6 @@ pub struct NetSettings {
     pub socket_receive_buffer_bytes: Option<usize>,
     /// `socket.listen.backlog.size`.
     pub socket_listen_backlog_size: i32,
-    /// Java's `-Djava.net.preferIPv4Stack=true`. Firewalls and ACLs of such a broker may know only IPv4 addresses.
     pub is_ipv4_only: bool,
     /// Memory for all requests in progress.
     pub request_memory_bytes: usize,
@@ -183,9 +181,8 @@ impl NetSettings {
     pub fn of(config: &BrokerConfig) -> Self {
         // With Kafka's default of 100 KiB, a large request or reply wakes the broker many times.
         let if_set = |key, bytes| config.origin(key).and_then(|_| usize::try_from(bytes).ok());
-        let ipv4_stack = system_property(config.static_settings().java_options(), "java.net.preferIPv4Stack");
         Self {
-            is_ipv4_only: ipv4_stack.is_some_and(|value| value.eq_ignore_ascii_case("true")),
+            is_ipv4_only: config.is_ipv4_only(),
             socket_request_max_bytes: usize::try_from(config.largest_request_bytes()).unwrap_or(usize::MAX),
             connections_max_idle: u64::try_from(config.connections_max_idle_ms).ok().map(Duration::from_millis),
             socket_send_buffer_bytes: if_set("socket.send.buffer.bytes", config.socket_send_buffer_bytes),
