@@ -107,6 +107,54 @@ def test_a_segment_that_was_missing_at_the_swap_is_named_and_never_deleted(tmp_p
         assert [file.read_bytes() for file in data.glob("plain-0.repaired/*")] == [records]
 
 
+@pytest.mark.parametrize("share", [0, 0.5])
+def test_the_finish_keeps_a_segment_that_was_incomplete_at_the_swap(share: float, tmp_path: pathlib.Path) -> None:
+    with Site.stored("1.1", tmp_path) as site:
+        [data] = site.node.folders
+        segment = sorted(data.glob("plain-0/*.log"))[1]
+        records = segment.read_bytes()
+        end = 0
+        while end < share * len(records):
+            end += 12 + int.from_bytes(records[end + 8 : end + 12], "big")
+        assert end < len(records)
+        segment.write_bytes(records[:end])
+
+        with site.ottla():
+            pass
+        segment.write_bytes(records)
+        assert "plain-0.repaired" in site.node.adopt("--finish")
+        assert [file.read_bytes() for file in data.glob("plain-0.repaired/*")] == [records]
+
+
+def test_a_missing_segment_comes_from_the_other_replicas(tmp_path: pathlib.Path) -> None:
+    with Site.stored("2.8-three", tmp_path) as site:
+        # Whoever leads has a hole.
+        for number, node in enumerate(site.nodes):
+            node.changes |= node.quorum()
+            [data] = node.folders
+            segment = sorted(data.glob("plain-0/*.log"))[2 + number]
+            for file in data.glob(f"plain-0/{segment.stem}.*"):
+                file.unlink()
+
+        with site.ottla():
+            assert content.read(site.bootstrap, {"plain": 1})["plain-0"] == site.expected["content"]["records"]["plain-0"]
+            until("all replicas are in sync", lambda: content.is_in_sync(site))
+            assert content.observe(site.bootstrap) == site.expected["content"]
+
+
+def test_files_that_zookeeper_had_before_kafka_stopped_are_refused(tmp_path: pathlib.Path) -> None:
+    with Site.stored("1.1", tmp_path) as site:
+        [log] = tmp_path.glob("zookeeper/version-2/log.*")
+        transactions = log.read_bytes()
+        # As a copy that was made during Kafka's last change of a topic.
+        log.write_bytes(transactions[: transactions.rindex(b"/brokers/topics/")])
+        assert "ZooKeeper's files are from before this Kafka stopped" in site.node.refusal()
+
+        log.write_bytes(transactions)
+        with site.ottla():
+            assert content.observe(site.bootstrap) == site.expected["content"]
+
+
 @pytest.mark.parametrize("disk", [None, "/dev/shm"])
 def test_the_finish_leaves_the_files_behind_a_link(disk: str | None, tmp_path: pathlib.Path) -> None:
     """They may belong to the original of a copy that somebody has made for a trial."""

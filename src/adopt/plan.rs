@@ -13,7 +13,7 @@ use super::{AdoptError, Say, failed, kraft, now_ms, progress, refuse, settings, 
 use crate::cluster::decide::features::METADATA_VERSION;
 use crate::cluster::metadata::adopted_brokers;
 use crate::cluster::metadata::apply::apply;
-use crate::cluster::{Delta, Inheritance, MetadataImage};
+use crate::cluster::{ConfigResource, Delta, Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::container::APACHE_CLUSTER_ID;
 use crate::config::kafka_folder::{KafkaIdentity, is_home};
@@ -78,11 +78,14 @@ impl Plan {
             surveys.push((folder.home.clone(), survey));
         }
         let logs: Vec<&KafkaLog> = surveys.iter().flat_map(|(_, survey)| &survey.partitions).collect();
+        let mut is_outdated = false;
         let (source, mut metadata) = if !uses_zookeeper {
             (Source::KRaft, kraft::find(folders)?)
         } else if let Some(found) = zookeeper::find(config, cluster_id.as_deref(), &logs, say)? {
             cluster_id = Some(found.cluster_id);
             notes.extend(found.notes);
+            let stopped_cleanly = surveys.iter().any(|(_, survey)| survey.stopped_cleanly);
+            is_outdated = stopped_cleanly && found.running_in_files.contains(&node_id);
             (Source::ZooKeeper(found.place), found.metadata)
         } else {
             notes.push(zookeeper::GUESSED.to_owned());
@@ -98,6 +101,7 @@ impl Plan {
         let (needed_settings, obstacles) = (found.needed, found.obstacles);
         let mut plan =
             Self { node_id, cluster_id, source, metadata, ancestry, surveys, needed_settings, notes, obstacles };
+        plan.obstacles.extend(is_outdated.then(|| zookeeper::OUTDATED_FILES.to_owned()));
         plan.check_metadata();
         plan.match_folders();
         plan.obstacles.extend(plan.surveys.iter().filter_map(|(home, survey)| space::shortage(home, survey)));
@@ -109,11 +113,23 @@ impl Plan {
     }
 
     /// Every folder is adopted. If the quorum does not know it, the broker keeps it as a stray.
-    pub(super) fn target(&self, log: &KafkaLog) -> Target {
+    pub(super) fn target(&self, config: &BrokerConfig, log: &KafkaLog) -> Target {
         let topic_id = topic_id(&self.metadata, log);
         let topic = self.metadata.topics.get(&log.topic).filter(|topic| topic.id == topic_id);
         let known = topic.and_then(|topic| topic.partitions.get(&log.partition));
-        Target { topic_id, leader_epoch: known.map(|known| known.leader_epoch).or(log.last_epoch).unwrap_or(0) }
+        Target {
+            topic_id,
+            leader_epoch: known.map(|known| known.leader_epoch).or(log.last_epoch).unwrap_or(0),
+            mends_gaps: known.is_some_and(|known| known.replicas.len() > 1) && !self.is_compacted(config, &log.topic),
+        }
+    }
+
+    fn is_compacted(&self, config: &BrokerConfig, topic: &str) -> bool {
+        let stored = |resource, key: &str| self.metadata.configs.get(&resource)?.get(key);
+        let policy = stored(ConfigResource::topic(topic), "cleanup.policy")
+            .or_else(|| stored(ConfigResource::broker(self.node_id), "log.cleanup.policy"))
+            .or_else(|| stored(ConfigResource::all_brokers(), "log.cleanup.policy"));
+        policy.map_or(config.topic_defaults.cleanup_compact, |policy| policy.contains("compact"))
     }
 
     fn check_metadata(&mut self) {
@@ -223,8 +239,9 @@ impl Plan {
         }
         for (name, stored) in &self.needed_settings {
             let given = config.static_settings().get(name);
-            if given.is_none_or(|given| stored.as_ref().is_some_and(|stored| stored.trim() != given.trim())) {
-                demands.push(format!("kafka-configs has set {name}, which Ottla takes only from its configuration. Set the same value there"));
+            let fits = |given| stored.as_ref().is_none_or(|stored| settings::can_replace(name, given, stored));
+            if !given.is_some_and(fits) {
+                demands.push(format!("kafka-configs has set {name}, which Ottla takes only from its configuration. Set the same value there. If you do not want it, remove it in Kafka with --delete-config"));
             }
         }
         demands.extend(self.demand_of_quorum(config));

@@ -102,6 +102,17 @@ fn is_read_at_start(name: &str) -> bool {
         || name.ends_with("principal.builder.class")
 }
 
+/// For a key of [`Findings::needed`]. A stored setting of the authorizer may have had no effect, so nobody must open a
+/// broker to match it.
+pub(super) fn can_replace(name: &str, given: &str, stored: &str) -> bool {
+    let is_stored = |user: &str| user.trim().is_empty() || stored.split(';').any(|one| one.trim() == user.trim());
+    match name {
+        "allow.everyone.if.no.acl.found" => is_true(stored) || !is_true(given),
+        "super.users" => given.split(';').all(is_stored),
+        _ => given.trim() == stored.trim(),
+    }
+}
+
 /// For values that only older Kafkas accept.
 fn nearest_valid(name: &str, value: &str) -> Option<String> {
     let least = match name.trim_start_matches("log.") {
@@ -127,6 +138,19 @@ fn split_timestamp_difference(configs: &mut BTreeMap<String, String>) {
 mod tests {
     use super::super::metadata::{Topic, derived_id};
     use super::*;
+
+    #[test]
+    fn a_stricter_authorizer_replaces_a_stored_one() {
+        for (name, given, stored, fits) in [
+            ("allow.everyone.if.no.acl.found", "false", "true", true),
+            ("allow.everyone.if.no.acl.found", "TRUE", "false", false),
+            ("super.users", "User:a", "User:b; User:a", true),
+            ("super.users", "User:a;User:c", "User:a", false),
+            ("listeners", "", "PLAINTEXT://:9092", false),
+        ] {
+            assert_eq!(can_replace(name, given, stored), fits, "{name}={given}");
+        }
+    }
 
     fn translated(resource: ConfigResource, pairs: &[(&str, &str)]) -> (Vec<String>, Findings) {
         let mut metadata = Metadata::default();

@@ -117,7 +117,7 @@ impl Adopted {
         for (home, survey) in &plan.surveys {
             with_stores(config, std::slice::from_ref(home), |stores| {
                 for store in stores {
-                    records::import(survey, &**store, &|log| Some(plan.target(log)), now_ms(), &progress)?;
+                    records::import(survey, &**store, &|log| Some(plan.target(config, log)), now_ms(), &progress)?;
                 }
                 Ok(())
             })?;

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;
 use uuid::Uuid;
@@ -15,7 +16,7 @@ use crate::log::producers;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::message_set::{Message, stored_to_batch};
 use crate::protocol::record_batch::{BatchHeader, BatchView};
-use crate::replica::rows::{ADOPTED_AT, HIGH_WATERMARK, row};
+use crate::replica::rows::{ADOPTED_AT, GAP, HIGH_WATERMARK, row};
 use crate::store::{
     AdoptedLog, Append, Durability, LocalId, RecordStore, Segment, StateKind, StateRow, StoreError, Write,
 };
@@ -36,6 +37,8 @@ pub struct Target {
     pub topic_id: Uuid,
     /// The last one that Kafka's controller knows. Ottla's are higher.
     pub leader_epoch: LeaderEpoch,
+    /// Whether offsets without a segment are lost records, and other replicas may have them.
+    pub mends_gaps: bool,
 }
 
 /// A partition at its adoption.
@@ -48,8 +51,9 @@ pub(super) struct Origin {
     #[serde(default)]
     pub clean_end: i64,
     pub leader_epoch: LeaderEpoch,
-    /// Of the segments that were there. `None` from Ottla 0.2. Without a checksum: a wrong one only keeps a file.
-    base_offsets: Option<Vec<i64>>,
+    /// The sizes of the segments that were there, by base offset. `None` from Ottla 0.2. Without a checksum: a wrong one
+    /// only keeps a file.
+    segment_bytes: Option<BTreeMap<i64, u64>>,
     /// `None` from Ottla 0.2.
     crc32c: Option<u32>,
 }
@@ -57,13 +61,14 @@ pub(super) struct Origin {
 impl Origin {
     fn new(log: &KafkaLog, topic_id: Uuid, leader_epoch: LeaderEpoch) -> Self {
         let clean_end = log.clean_end.unwrap_or(0);
+        let files = log.recovered.segments.iter().map(|segment| &segment.files);
         let origin = Self {
             folder: log.folder_name(),
             topic_id,
             end_offset: log.end_offset,
             clean_end,
             leader_epoch,
-            base_offsets: Some(log.recovered.segments.iter().map(|segment| segment.files.base_offset).collect()),
+            segment_bytes: Some(files.map(|files| (files.base_offset, files.file_bytes)).collect()),
             crc32c: None,
         };
         Self { crc32c: Some(origin.checksum()), ..origin }
@@ -78,10 +83,12 @@ impl Origin {
         self.crc32c.is_none()
     }
 
-    /// Whether this segment has come after the adoption, although its offsets are from before.
-    pub(super) fn has_missed(&self, base_offset: i64) -> bool {
-        let is_unknown = |known: &Vec<i64>| known.binary_search(&base_offset).is_err();
-        base_offset < self.end_offset && self.base_offsets.as_ref().is_some_and(is_unknown)
+    /// Whether this segment has come or grown after the adoption, although its offsets are from before.
+    pub(super) fn has_missed(&self, base_offset: i64, file_bytes: u64) -> bool {
+        let Some(known) = self.segment_bytes.as_ref().filter(|_| base_offset < self.end_offset) else { return false };
+        // The last one grows if Kafka runs again, and people have then chosen between the two histories.
+        let is_last = known.last_key_value().is_some_and(|(last, _)| *last == base_offset);
+        !is_last && file_bytes > known.get(&base_offset).copied().unwrap_or(0)
     }
 
     fn is_intact(&self) -> bool {
@@ -122,10 +129,11 @@ pub fn import(
     let mut writes: Vec<Write> = earlier.iter().map(|row| Write::Delete { local_id: row.local_id }).collect();
     let (mut logs, mut origins) = (Vec::new(), Vec::new());
     for log in &survey.partitions {
-        let Some(Target { topic_id, leader_epoch }) = target(log) else { continue };
+        let Some(Target { topic_id, leader_epoch, mends_gaps }) = target(log) else { continue };
         let local_id = store.allocate()?;
         writes.push(Write::Create { local_id, id: TopicIdPartition { topic_id, partition: log.partition } });
-        let rows = state_rows(log, now_ms);
+        let mut rows = state_rows(log, now_ms);
+        rows.extend(log.first_gap.filter(|_| mends_gaps).map(|offset| row(GAP, Some(offset))));
         writes.extend(rows.chunks(ROWS_AT_ONCE).map(|rows| Write::State { local_id, state: rows.to_vec() }));
         origins.push(Origin::new(log, topic_id, leader_epoch));
         logs.push((local_id, log));

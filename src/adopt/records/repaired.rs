@@ -119,7 +119,7 @@ fn repaired_segments(
 
         for segment in segments_in(parent(store.path()), &origin.folder, origin.end_offset)? {
             if noted.iter().any(|one| segment.overlaps(one))
-                || (origin.has_missed(segment.files.base_offset) && segment.files.file_bytes > 0)
+                || origin.has_missed(segment.files.base_offset, segment.files.file_bytes)
                 || compared.map_or(Ok(false), |row| has_more_than_store(store, row, &segment))?
             {
                 repaired.push(segment);

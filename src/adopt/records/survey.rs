@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use std::fs;
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use uuid::Uuid;
@@ -25,6 +26,7 @@ const ATTEMPTS: usize = 5;
 #[derive(Debug, Default)]
 pub struct Survey {
     pub path: PathBuf,
+    pub stopped_cleanly: bool,
     /// Sorted by topic and partition.
     pub partitions: Vec<KafkaLog>,
     /// What people should know, in whole sentences.
@@ -50,6 +52,8 @@ pub struct KafkaLog {
     pub max_producer_id: Option<i64>,
     pub(super) high_watermark: Option<i64>,
     pub(super) clean_end: Option<i64>,
+    /// The first offset between two segments, if Kafka has never compacted it.
+    pub(super) first_gap: Option<i64>,
     pub(super) recovered: Recovered,
 }
 
@@ -94,7 +98,7 @@ pub fn survey(log_dir: &Path, progress: Progress<'_>) -> Result<Survey, RecordsE
     let mut partitions = read.into_iter().filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
     partitions.sort_unstable_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
     partitions.iter_mut().for_each(|log| notes.append(&mut log.recovered.notes));
-    Ok(Survey { path: log_dir.to_owned(), partitions, notes })
+    Ok(Survey { path: log_dir.to_owned(), stopped_cleanly: directory.stopped_cleanly, partitions, notes })
 }
 
 /// Returns the results in any order.
@@ -120,17 +124,20 @@ pub(super) fn read_offsets(path: &Path) -> Result<Offsets, RecordsError> {
     offsets.ok_or_else(|| damaged(path, "is damaged. Remove it; then records that were deleted may be there again"))
 }
 
-/// No refusal, because a new copy of a compacted log has gaps too.
-fn note_of_gap(folder: &Path, log: &Recovered, start_offset: i64) -> Option<String> {
+fn first_gap(log: &Recovered, start_offset: i64) -> Option<Range<i64>> {
     let mut between =
         log.segments.windows(2).map(|pair| pair[0].content.end_offset.max(start_offset)..pair[1].files.base_offset);
-    let gap = between.find(|gap| !gap.is_empty())?;
-    Some(format!(
-        "{} has no segment for offsets {} to {}, so consumers skip them. If files are missing, put them back before Ottla's first start.",
+    between.find(|gap| !gap.is_empty())
+}
+
+/// No refusal, because a new copy of a compacted log has gaps too.
+fn note_of_gap(folder: &Path, gap: &Range<i64>) -> String {
+    format!(
+        "{} has no segment for offsets {} to {}. Consumers skip them, unless the topic is not compacted and another replica has them. If files are missing, put them back before Ottla's first start.",
         folder.display(),
         gap.start,
         gap.end - 1
-    ))
+    )
 }
 
 struct Directory<'a> {
@@ -178,7 +185,8 @@ impl Directory<'_> {
         recovered.epochs.trim_end(end_offset);
         recovered.epochs.trim_start(start_offset);
         let is_compacted = self.clean_ends.contains_key(key);
-        recovered.notes.extend(note_of_gap(folder, &recovered, start_offset).filter(|_| !is_compacted));
+        let gap = first_gap(&recovered, start_offset).filter(|_| !is_compacted);
+        recovered.notes.extend(gap.iter().map(|gap| note_of_gap(folder, gap)));
         if folder.is_symlink() {
             recovered.notes.push(format!(
                 "{} is a link. If this log directory is a copy, copy that folder too: the original must not get the records of a trial.",
@@ -202,6 +210,7 @@ impl Directory<'_> {
             max_producer_id: recovered.producers.entries.keys().next_back().copied(),
             high_watermark: self.high_watermarks.get(key).map(|offset| end_offset.min(*offset)),
             clean_end: self.clean_ends.get(key).copied().filter(|offset| *offset <= end_offset),
+            first_gap: gap.map(|gap| gap.start),
             recovered,
         })
     }

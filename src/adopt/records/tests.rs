@@ -105,8 +105,14 @@ impl Volume {
             ..StoreOptions::new(&self.path("home"))
         };
         let (store, found) = (DiskStore::open(options).unwrap(), survey(self.0.path(), &|_, _| ()).unwrap());
-        import(&found, &store, &|_| Some(Target { topic_id: Uuid::max(), leader_epoch: EPOCH }), 0, &|_, _| ())
-            .unwrap();
+        import(
+            &found,
+            &store,
+            &|_| Some(Target { topic_id: Uuid::max(), leader_epoch: EPOCH, mends_gaps: false }),
+            0,
+            &|_, _| (),
+        )
+        .unwrap();
         Arc::new(store)
     }
 

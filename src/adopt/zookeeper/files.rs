@@ -14,7 +14,8 @@ use crate::{AdoptError, names, refuse};
 
 /// A file begins with four letters, a version and the id of the database.
 const HEADER_BYTES: usize = 16;
-const STAT_BYTES: usize = 60;
+/// Of a node in a snapshot: the id of its rights, and its versions and times.
+const BYTES_BEFORE_OWNER: usize = 8 + 44;
 const END_OF_ENTRY: i8 = 0x42;
 const MAX_FILE_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 
@@ -22,6 +23,7 @@ const MAX_FILE_BYTES: u64 = 2 * 1024 * 1024 * 1024;
 const WRITES: [i32; 5] = [1, 15, 19, 21, 5];
 const DELETES: [i32; 2] = [2, 20];
 const MULTI: i32 = 14;
+const CLOSE_SESSION: i32 = -11;
 const ERROR: i32 = -1;
 
 /// `folders` are `dataDir` and `dataLogDir`, or the folders `version-2` in them.
@@ -89,20 +91,22 @@ fn snapshot(content: &[u8], zxid: i64) -> Result<Tree, Fault> {
             let (_rights, _scheme, _who) = (fields.i32("rights")?, bytes(&mut fields)?, bytes(&mut fields)?);
         }
     }
-    let mut nodes = BTreeMap::new();
+    let mut tree = Tree { zxid, ..Tree::default() };
     loop {
         let path = text(&mut fields)?;
         if path == "/" {
             break;
         }
-        nodes.insert(path.to_owned(), bytes(&mut fields)?.to_vec());
-        fields.skip(8 + STAT_BYTES, "rights and versions")?;
+        tree.nodes.insert(path.to_owned(), bytes(&mut fields)?.to_vec());
+        fields.skip(BYTES_BEFORE_OWNER, "rights and versions")?;
+        tree.note_owner(path, fields.i64("owner")?);
+        fields.i64("last change of the children")?;
     }
     let covered = content.get(..content.len() - fields.remaining()).unwrap_or_default();
     if !content.starts_with(b"ZKSN") || fields.i64("checksum")? != adler32(covered) {
         return Err("its checksum is wrong".into());
     }
-    Ok(Tree { nodes, zxid })
+    Ok(tree)
 }
 
 fn replay(log: &[u8], tree: &mut Tree) -> Result<(), Fault> {
@@ -115,7 +119,7 @@ fn replay(log: &[u8], tree: &mut Tree) -> Result<(), Fault> {
     while let Some((body, behind)) = entry(rest) {
         rest = behind;
         let mut fields = Reader::new(body, false);
-        fields.skip(8 + 4, "session and request")?;
+        let (session_id, _request) = (fields.i64("session")?, fields.i32("request")?);
         let (zxid, _time, kind) = (fields.i64("zxid")?, fields.i64("time")?, fields.i32("kind")?);
         if zxid <= tree.zxid {
             continue;
@@ -125,7 +129,7 @@ fn replay(log: &[u8], tree: &mut Tree) -> Result<(), Fault> {
         if zxid - 1 != tree.zxid && !begins_epoch {
             return Err(format!("the transactions between {:#x} and {zxid:#x} are missing", tree.zxid).into());
         }
-        apply(kind, fields, tree)?;
+        apply(kind, session_id, fields, tree)?;
         tree.zxid = zxid;
     }
     match (1..rest.len()).any(|start| rest.get(start..).and_then(entry).is_some()) {
@@ -143,7 +147,11 @@ fn entry(log: &[u8]) -> Option<(&[u8], &[u8])> {
     is_intact.then_some((body, fields.take(fields.remaining(), "the rest").ok()?))
 }
 
-fn apply(kind: i32, mut fields: Fields<'_>, tree: &mut Tree) -> Result<(), Fault> {
+fn apply(kind: i32, session_id: i64, mut fields: Fields<'_>, tree: &mut Tree) -> Result<(), Fault> {
+    if kind == CLOSE_SESSION {
+        tree.sessions.retain(|_, owner| *owner != session_id);
+    }
+
     let mut steps = Vec::new();
     if kind == MULTI {
         for _ in 0..fields.array("steps")? {
@@ -158,9 +166,13 @@ fn apply(kind: i32, mut fields: Fields<'_>, tree: &mut Tree) -> Result<(), Fault
     }
     for (kind, mut fields) in steps {
         if WRITES.contains(&kind) {
-            tree.nodes.insert(text(&mut fields)?.to_owned(), bytes(&mut fields)?.to_vec());
+            let path = text(&mut fields)?;
+            tree.nodes.insert(path.to_owned(), bytes(&mut fields)?.to_vec());
+            tree.note_owner(path, session_id);
         } else if DELETES.contains(&kind) {
-            tree.nodes.remove(text(&mut fields)?);
+            let path = text(&mut fields)?;
+            tree.nodes.remove(path);
+            tree.sessions.remove(path);
         }
     }
     Ok(())

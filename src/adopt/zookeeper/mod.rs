@@ -34,9 +34,15 @@ pub(super) const GUESSED: &str = "without ZooKeeper (zookeeper.connect), the top
     All topics get unlimited retention, and those that Kafka has compacted get an unlimited min.compaction.lag.ms, so that nothing is deleted. \
     Set these and cleanup.policy again with `ottla configs`";
 
+/// A Kafka that stops cleanly ends its session. Older files may count on replicas that have fallen behind since.
+pub(super) const OUTDATED_FILES: &str = "ZooKeeper's files are from before this Kafka stopped, so they may have old ISRs, settings and ACLs. \
+    Stop all Kafkas, and then copy the files again. If ZooKeeper has stopped first, let it run for a minute before you do that";
+
 /// How long a start waits for other Kafkas to stop. The znode of one that was killed stays for its session's timeout.
 const KAFKAS_STOP_WITHIN: Duration = Duration::from_secs(90);
 const KAFKAS_CHECK: Duration = Duration::from_millis(500);
+
+const BROKER_IDS: &str = "/brokers/ids/";
 
 type Fault = Box<dyn std::error::Error>;
 
@@ -55,6 +61,8 @@ fn text<'a>(fields: &mut Fields<'a>) -> Result<&'a str, Fault> {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Tree {
     nodes: BTreeMap<String, Vec<u8>>,
+    /// The session that owns each broker's node. Only files have it, and they keep that node after the session's end.
+    sessions: BTreeMap<String, i64>,
     /// The id of the last transaction.
     pub zxid: i64,
 }
@@ -75,8 +83,16 @@ impl Tree {
         from.map_while(move |(path, data)| Some((path.strip_prefix(prefix.as_str())?, data.as_slice())))
     }
 
+    fn note_owner(&mut self, path: &str, session_id: i64) {
+        if path.contains(BROKER_IDS) {
+            self.sessions.insert(path.to_owned(), session_id);
+        }
+    }
+
     fn within(&self, chroot: &str) -> Self {
+        let inner = |path: &str| Some(path.strip_prefix(chroot.trim_end_matches('/'))?.to_owned());
         Self {
+            sessions: self.sessions.iter().filter_map(|(path, session_id)| Some((inner(path)?, *session_id))).collect(),
             nodes: self.below(chroot).map(|(path, data)| (format!("/{path}"), data.to_vec())).collect(),
             zxid: self.zxid,
         }
@@ -88,6 +104,8 @@ pub(super) struct Found {
     pub cluster_id: String,
     pub metadata: Metadata,
     pub notes: Vec<String>,
+    /// The brokers whose sessions were open when ZooKeeper's files were copied.
+    pub running_in_files: Vec<BrokerId>,
 }
 
 /// `None` if the configuration names no ZooKeeper. One that it names must have this cluster.
@@ -118,7 +136,15 @@ pub(super) fn find(
         if !logs.is_empty() && logs.iter().all(|log| tree.data(&format!("/brokers/topics/{}", log.topic)).is_none()) {
             return Err("it knows none of the topics in Kafka's folders".into());
         }
-        Ok(Found { place: place.clone(), cluster_id: stored, metadata, notes: nodes::left_out(&tree) })
+        let running = tree.sessions.keys().filter_map(|path| path.strip_prefix(BROKER_IDS)?.parse().ok());
+        let running_in_files = running.collect();
+        Ok(Found {
+            place: place.clone(),
+            cluster_id: stored,
+            metadata,
+            notes: nodes::left_out(&tree),
+            running_in_files,
+        })
     });
     found.map(Some).or_else(|what| refuse(format!("cannot take Kafka's metadata from {place}: {what}. {WAYS_OUT}")))
 }
