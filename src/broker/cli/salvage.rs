@@ -178,7 +178,10 @@ impl Job<'_> {
 
         let Some(name) = &self.options.to else {
             let tally = self.take_all(&partitions, compared, None).await?;
-            return Ok(tally.report(&format!("Found {} records. To copy them, add --to NEW_TOPIC.", tally.records)));
+            return Ok(tally.report(
+                &format!("Found {} records. To copy them, add --to NEW_TOPIC.", tally.records),
+                self.options.all,
+            ));
         };
 
         let count = partitions.keys().last().map_or(1, |last| last.saturating_add(1));
@@ -188,7 +191,7 @@ impl Job<'_> {
         let tally = self.take_all(&partitions, compared, Some(&target)).await.inspect_err(|_| {
             eprintln!("ottla: {name} is incomplete. Delete it before you try again");
         })?;
-        Ok(tally.report(&format!("Copied {} records to {name}.", tally.records)))
+        Ok(tally.report(&format!("Copied {} records to {name}.", tally.records), self.options.all))
     }
 
     fn source_id(&self, topics: &[Listing]) -> Result<Option<Uuid>, SalvageError> {
@@ -267,7 +270,7 @@ impl Job<'_> {
                     }
                     Presence::Missing => {
                         let is_repeated = last_taken.replace(record.offset) == Some(record.offset);
-                        tally.conflicts += u64::from(is_repeated && !self.options.all);
+                        tally.conflicts += u64::from(is_repeated);
                         if archived.has_two_histories {
                             record.headers.push((LEADER_EPOCH_HEADER.into(), Some(leader_epoch.to_string().into())));
                         }
@@ -289,7 +292,7 @@ impl Job<'_> {
 }
 
 impl Tally {
-    fn report(&self, sentence: &str) -> ExitCode {
+    fn report(&self, sentence: &str, wants_all: bool) -> ExitCode {
         let printed = print(&format!("{sentence}\n"));
         if self.below_log_start > 0 {
             eprintln!(
@@ -312,7 +315,7 @@ impl Tally {
         if self.losses > 0 {
             eprintln!("ottla: the bucket lacks records in {} places, which are named above", self.losses);
         }
-        if self.losses > 0 || self.conflicts > 0 { ExitCode::from(FAILED) } else { printed }
+        if self.losses > 0 || (self.conflicts > 0 && !wants_all) { ExitCode::from(FAILED) } else { printed }
     }
 }
 
