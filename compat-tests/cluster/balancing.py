@@ -155,6 +155,28 @@ def test_balancing_does_not_fill_a_log_directory_that_a_person_has_emptied() -> 
         eventually("a replica follows", lambda: not unpinned <= on_small_disk(node))
 
 
+@Schedule(seconds=15)
+def test_balancing_does_not_fill_a_log_directory_whose_replicas_went_to_other_brokers() -> None:
+    with small_disk({}, log_dirs=2, outside=1) as cluster:
+        node = cluster.nodes[1]
+        topics = {"a", "b", "c", "d"}
+        for topic in topics:
+            create(node, topic, "1")
+        staying = on_small_disk(node)
+        for topic in staying:
+            write(node, topic, range(40))
+            tool("nodes", "unpin", topic, node=node)
+
+        plan = node.folder / "plan.json"
+        partitions = [{"topic": name, "partition": 0, "replicas": [2]} for name in topics - staying]
+        plan.write_text(json.dumps({"version": 1, "partitions": partitions}))
+        tool("reassign-partitions", "--execute", "--reassignment-json-file", str(plan), node=node)
+        configure(node, "ottla.balance.enable=true")
+        # The broker looks once a second.
+        time.sleep(4)
+        assert "moving a replica to another log directory" not in node.log
+
+
 @Schedule(seconds=10)
 def test_balancing_moves_replicas_to_an_emptier_log_directory() -> None:
     with small_disk({}, log_dirs=2) as cluster:

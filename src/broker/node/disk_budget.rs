@@ -97,7 +97,7 @@ pub async fn watch(broker: Arc<Host>, survey: Survey, losses: Arc<Losses>) {
 
         budget.measured_at = Instant::now();
         let measured = pools.measure(budget_bytes);
-        let targets = pools.targets(&broker.config());
+        let targets = pools.targets(&broker.config(), broker.cluster.image().is_vacated(broker.replicas.broker_id()));
         for (pool, level) in pools.all_mut().zip(measured) {
             pool.note_taken().await;
             let Some(level) = level else { continue };

@@ -84,7 +84,7 @@ impl Balancer {
             .iter()
             .filter(|target| !pool.stores().any(|store| Arc::ptr_eq(store, &target.store)))
             .filter(|target| target.bytes_up_to(ROOM_PERCENT) > 0)
-            .max_by_key(|target| (!target.is_emptied(), target.bytes_up_to(FILLED_PERCENT)));
+            .max_by_key(|target| (!target.is_emptied(), !target.is_vacated, target.bytes_up_to(FILLED_PERCENT)));
         let Some(target) = target else { return Relief::NoRoom };
         let log_dir = kafka_folder::configured(target.store.path()).display().to_string();
         if target.is_emptied() {

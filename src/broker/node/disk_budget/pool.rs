@@ -184,8 +184,9 @@ impl Pools {
         levels
     }
 
-    /// One directory of each file system that can take replicas from the others.
-    pub fn targets(&self, config: &BrokerConfig) -> Vec<Target> {
+    /// One directory of each file system that can take replicas from the others. People may also have emptied one by
+    /// reassignments to other brokers. Those vacate the whole broker.
+    pub fn targets(&self, config: &BrokerConfig, is_broker_vacated: bool) -> Vec<Target> {
         if self.file_systems.len() < 2 {
             return Vec::new();
         }
@@ -197,7 +198,7 @@ impl Pools {
             let directory = pool.members.iter().filter(takes_replicas).min_by_key(|one| one.vacated_at())?;
             Some(Target {
                 store: Arc::clone(&directory.store),
-                is_vacated: directory.vacated_at().is_some(),
+                is_vacated: directory.vacated_at().is_some() || is_broker_vacated,
                 live_bytes: pool.live_bytes(),
                 allowed_bytes: pool.allowed_bytes,
                 capacity_bytes: pool.capacity_bytes,

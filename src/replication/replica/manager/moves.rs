@@ -279,6 +279,15 @@ impl ReplicaManager {
         Ok(())
     }
 
+    /// Ends the moves of [`Self::move_for_balance`] to this directory. A person who empties it does not know of them.
+    pub fn cancel_balancing_into(&self, store: &Arc<dyn RecordStore>) {
+        for moving in self.moves() {
+            if moving.future.is_in(store) && moving.balanced_bytes.load(Ordering::Relaxed) > 0 {
+                moving.cancel();
+            }
+        }
+    }
+
     /// Notes where a partition is created if it comes to this broker.
     pub fn want_directory(&self, id: TopicIdPartition, directory: usize) {
         self.moves.wanted_directories.lock().insert(id, directory);
