@@ -226,10 +226,16 @@ fn check_room(archiver: &Archiver, partition: &Partition, start_offset: i64) -> 
     let allowed_bytes = space_bytes / stores.len() as u64 / 100 * MOST_USED_PERCENT;
     let room_bytes = (allowed_bytes + cached_bytes).saturating_sub(store.live_bytes());
     if needed_bytes > room_bytes {
-        let why = format!(
-            "its records need {needed_bytes} bytes on this broker, which has room for {room_bytes}. It needs none if you delete the records below offset {}, which needs `delete` in cleanup.policy",
-            log.start_offset()
-        );
+        let deletion =
+            format!("delete the records below offset {}, which needs `delete` in cleanup.policy", log.start_offset());
+        let way_out = match partition.config().remote {
+            RemoteStorage::Off => format!(
+                "They stay readable in the bucket if you set remote.storage.enable=true for the topic, as you should after a restore of the controllers. To give them up instead, {deletion}"
+            ),
+            _ => format!("It needs none if you {deletion}"),
+        };
+        let why =
+            format!("its records need {needed_bytes} bytes on this broker, which has room for {room_bytes}. {way_out}");
         return Err(ArchiveError::Waits(why));
     }
     Ok(())
