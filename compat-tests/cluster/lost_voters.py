@@ -40,7 +40,7 @@ def elect(machine: Machine) -> None:
 def test_the_second_of_two_nodes_goes_on_without_the_disk_of_the_voter() -> None:
     with machines(2) as (voter, observer):
         lose_voter(voter, observer)
-        until_it_says(observer.start(), f"{WITHOUT}=1")
+        until_it_says(observer.start(), f"{WITHOUT}=1. This node had no vote, and would then become the only voter")
         observer.kill()
         observer.settings[WITHOUT] = 1
         ready(observer.start())
@@ -56,6 +56,29 @@ def test_the_second_of_two_nodes_goes_on_without_the_disk_of_the_voter() -> None
         observer.kill()
         ready(observer.start())
         assert [read(voter, "records", name) for name in ("before", "after")] == [RECORDS] * 2
+
+
+def test_a_voter_that_has_lost_only_its_metadata_brings_its_records_back() -> None:
+    with machines(2) as (voter, observer):
+        ready(voter.start("--cluster"))
+        voter.tool("nodes", "balance", "--off")
+        ready(observer.start("--join", voter.bootstrap))
+        create(voter, "only-there", "1")
+        write(voter, "only-there", "before")
+        create(voter, "records", "1:2")
+        write(voter, "records", "before")
+        restore_in_place(observer)
+        write(voter, "records", "later")
+        voter.kill()
+        shutil.rmtree(log_dirs(voter)[0] / "quorum")
+
+        observer.settings[WITHOUT] = 1
+        ready(observer.start())
+        voter.settings["node.id"] = 1
+        ready(voter.start("--join", observer.bootstrap))
+        eventually("both have all records", lambda: observer.replicas("records", "Isr") == [{1, 2}])
+        assert [read(observer, "records", name) for name in ("before", "later")] == [RECORDS] * 2
+        assert read(observer, "only-there", "before") == RECORDS
 
 
 def test_a_voter_that_was_given_up_overwrites_nothing_when_it_returns() -> None:

@@ -43,6 +43,7 @@ const NO_NEWS: i64 = i64::MAX - 1;
 const UNKNOWN_VOTERS: &str = "the controllers that may have joined since this backup or copy was made. Without them, \
     it would begin a second cluster. Start them, or name all in controller.quorum.bootstrap.servers. If there are none, \
     start this node once with ottla.restore.alone=true";
+const TAKES_OVER: &str = "This node had no vote, and would then become the only voter. Do that only if the folders and backups of all voters are lost for good";
 
 /// What one controller says of itself.
 #[derive(Clone, Debug)]
@@ -277,7 +278,9 @@ impl Comparison {
         if is_own {
             expected.extend(&self.heard.lock().voters);
         }
-        self.check_complete(&expected, answers, failures)?;
+        let would_take_over = longest.is_none() && own.last.is_some();
+        let warn = |wait| if would_take_over { format!("{wait}. {TAKES_OVER}") } else { wait };
+        self.check_complete(&expected, answers, failures).map_err(warn)?;
         let Some(floor) = longest.and_then(|longest| longest.last) else {
             return match own.last {
                 None => Ok(Outcome { floor: None, term: next_term, membership: None, has_leader: false }),

@@ -36,7 +36,7 @@ const PAUSE_ALONE: Duration = Duration::from_secs(2);
 const OBJECTION_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The one objection that a node outwaits: it ends when a controller with the metadata starts.
-const LOST_METADATA: &str = "has records, but has lost its metadata. Start a controller that has them, or put its folder quorum/ back from a backup. To begin a new cluster without the records, move the contents of its log directories away";
+const LOST_METADATA: &str = "has records, but has lost its metadata. Start a controller that has them, or put its folder quorum/ back from a backup. If only a node without a vote has them, see 'If all voters are lost' in docs/backups.md. To begin a new cluster without the records, move the contents of its log directories away";
 
 /// When it is told what is waited for: first after this time, then as often.
 const TELL_AFTER: Duration = Duration::from_secs(3);
