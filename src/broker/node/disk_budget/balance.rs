@@ -1,5 +1,6 @@
 //! Moves replicas from a full log directory to one with room, so that no records are deleted.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -36,6 +37,10 @@ pub struct Target {
 impl Target {
     fn is_emptied(&self) -> bool {
         self.is_vacated && self.store.live_bytes() == 0
+    }
+
+    fn log_dir(&self) -> String {
+        kafka_folder::configured(self.store.path()).display().to_string()
     }
 
     fn bytes_up_to(&self, percent: u64) -> u64 {
@@ -80,25 +85,32 @@ impl Balancer {
             return Relief::Moving;
         }
 
-        let target = targets
+        let mut roomy: Vec<&Target> = targets
             .iter()
             .filter(|target| !pool.stores().any(|store| Arc::ptr_eq(store, &target.store)))
             .filter(|target| target.bytes_up_to(ROOM_PERCENT) > 0)
-            .max_by_key(|target| (!target.is_emptied(), !target.is_vacated, target.bytes_up_to(FILLED_PERCENT)));
-        let Some(target) = target else { return Relief::NoRoom };
-        let log_dir = kafka_folder::configured(target.store.path()).display().to_string();
-        if target.is_emptied() {
-            return Relief::Emptied { log_dir };
+            .collect();
+        roomy.sort_by_key(|target| {
+            (target.is_emptied(), target.is_vacated, Reverse(target.bytes_up_to(FILLED_PERCENT)))
+        });
+        let Some(best) = roomy.first() else { return Relief::NoRoom };
+        if best.is_emptied() {
+            return Relief::Emptied { log_dir: best.log_dir() };
         }
 
         self.moved_at.retain(|_, at| at.elapsed() < REST);
-        let fitting = 1..=target.bytes_up_to(FILLED_PERCENT);
-        let partition = partitions
-            .iter()
-            .filter(|one| fitting.contains(&one.log().size_bytes()) && !self.moved_at.contains_key(&one.id()))
-            .max_by_key(|one| one.log().size_bytes());
-        let directory = broker.replicas.stores().iter().position(|store| Arc::ptr_eq(store, &target.store));
-        let Some((partition, directory)) = partition.zip(directory) else { return Relief::NothingFits { log_dir } };
+        let chosen = roomy.iter().filter(|target| !target.is_emptied()).find_map(|target| {
+            let fitting = 1..=target.bytes_up_to(FILLED_PERCENT);
+            let partition = partitions
+                .iter()
+                .filter(|one| fitting.contains(&one.log().size_bytes()) && !self.moved_at.contains_key(&one.id()))
+                .max_by_key(|one| one.log().size_bytes())?;
+            let directory = broker.replicas.stores().iter().position(|store| Arc::ptr_eq(store, &target.store))?;
+            Some((partition, directory, target.log_dir()))
+        });
+        let Some((partition, directory, log_dir)) = chosen else {
+            return Relief::NothingFits { log_dir: best.log_dir() };
+        };
 
         self.moved_at.insert(partition.id(), Instant::now());
         let replicas = Arc::clone(&broker.replicas);
