@@ -17,7 +17,7 @@ use crate::log::producers::ProducerEntry;
 use crate::log::read::ReadRange;
 use crate::log::transactions::AbortedTransaction;
 use crate::log::{LogError, PartitionLog};
-use crate::protocol::record_batch::{BatchView, Batches, empty_batch};
+use crate::protocol::record_batch::{BatchView, Batches};
 use crate::types::LeaderEpoch;
 use crate::types::crc::crc32c;
 
@@ -163,9 +163,7 @@ impl<'a> Builder<'a> {
         let records = self.log.read_once(range).await?;
         if records.bytes == 0 {
             // Compaction has left nothing. Readers need a batch that takes them to the end.
-            let last_offset = range.end_offset - 1;
-            let epoch = self.log.epoch_at(last_offset)?.unwrap_or(self.segment.leader_epoch);
-            return Ok(empty_batch(last_offset, last_offset, epoch));
+            return self.log.empty_batch_at(range.end_offset - 1);
         }
         let mut batches = BytesMut::with_capacity(records.bytes);
         records.pieces.iter().for_each(|piece| batches.extend_from_slice(piece));

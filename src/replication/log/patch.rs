@@ -176,9 +176,15 @@ impl PartitionLog {
         Ok(patch)
     }
 
+    /// Takes a reader over offsets without records. It has one offset only, so that no truncation falls into it.
+    pub fn empty_batch_at(&self, offset: i64) -> Result<Bytes, LogError> {
+        // The copy of a compacted log knows no epoch before its first batch. With a newer one than that batch has, a
+        // follower would ignore all older epochs, and later truncate its log down to here.
+        Ok(empty_batch(offset, offset, self.epoch_at(offset)?.unwrap_or(0)))
+    }
+
     fn filler(&self, offset: i64) -> Result<Batch, LogError> {
-        // For one offset only, so that no truncation falls into it.
-        Batch::parse(empty_batch(offset, offset, self.epoch_at(offset)?.unwrap_or(0)))
+        Batch::parse(self.empty_batch_at(offset)?)
     }
 }
 

@@ -20,7 +20,6 @@ use crate::client::calls::{Call, Payload};
 use crate::cluster::quorum::quorum_world::Wires;
 use crate::cluster::{ApiError, Cluster};
 use crate::log::read::ReadRange;
-use crate::protocol::record_batch::empty_batch;
 use crate::replica::followers::FollowerFetch;
 use crate::replica::leaders::{LeaderConnection, LeaderError, LeaderFuture, Leaders};
 use crate::replica::mender::{MENDER_ID, REPORTS_LOST_OBJECT};
@@ -326,8 +325,7 @@ fn read(
             };
             let records = now(log.read(&range)).map_err(|error| partition.error_for_reader(error))?;
             if records.bytes == 0 && range.from_offset < range.end_offset && partition.config().cleanup_compact {
-                let epoch = log.epoch_at(range.end_offset - 1)?.unwrap_or(wanted.current_leader_epoch);
-                return Ok(data.with_records(Some(empty_batch(range.end_offset - 1, range.end_offset - 1, epoch))));
+                return Ok(data.with_records(Some(log.empty_batch_at(range.end_offset - 1)?)));
             }
             if records.bytes > 0 {
                 let mut sent_from = process.sent_from.lock();

@@ -19,7 +19,7 @@ use super::{Course, Held, LogError, LogListener, PartitionLog, Place, Standing};
 use crate::log::compaction::purged_end_row;
 use crate::log::read::{ReadRange, Records};
 use crate::log::unstable::Unstable;
-use crate::protocol::record_batch::{NO_TIMESTAMP, empty_batch};
+use crate::protocol::record_batch::NO_TIMESTAMP;
 use crate::store::{
     Append, Done, Durability, LocalId, LogStore, PartitionRow, StateKind, StateRow, StoreError, StoreStatus, Write,
 };
@@ -219,10 +219,7 @@ impl FutureLog {
             };
             if records.pieces.is_empty() {
                 // Compaction can leave offsets without records at the end of the log.
-                let last_offset = log_end_offset - 1;
-                let epoch = self.log.epoch_at(last_offset)?.unwrap_or(0);
-                // Of one offset, so that no truncation falls into it.
-                records.pieces.push(empty_batch(last_offset, last_offset, epoch));
+                records.pieces.push(self.log.empty_batch_at(log_end_offset - 1)?);
             }
             let mut writes = Vec::new();
             let mut end_offset = from_offset;

@@ -107,6 +107,20 @@ fn with_epochs(epochs: &[i32]) -> Fixture {
 }
 
 #[tokio::test]
+async fn a_gap_before_the_first_known_epoch_hides_no_epoch_from_a_follower() {
+    let (leader, follower) = (fixture(), fixture());
+    let append = |to: &Fixture, records: Bytes| {
+        to.log.append_replicated(&records, &Copying::with(removed(0))).expect("queued");
+        settle(&*to.store);
+    };
+    append(&leader, [empty_batch(5, 5, 2), empty_batch(9, 9, 3)].concat().into());
+
+    append(&follower, leader.log.empty_batch_at(4).expect("rows"));
+    copy(&leader.log, &follower.log).await;
+    assert_eq!([5, 9].map(|offset| follower.log.epoch_at(offset)), [Ok(Some(2)), Ok(Some(3))]);
+}
+
+#[tokio::test]
 async fn a_copy_of_a_hole_takes_no_discarded_tail_for_the_missing_records() {
     let (damaged, intact) = (with_epochs(&[1, 1, 2, 2, 2]), with_epochs(&[1, 1, 2, 2, 2]));
     let deposed = with_epochs(&[1, 1, 1, 1]);

@@ -19,7 +19,6 @@ use crate::log::LogError;
 use crate::log::read::{ReadRange, Records};
 use crate::protocol::fetch_request::FetchRequest;
 use crate::protocol::fetch_response::{FetchReply, TopicReply};
-use crate::protocol::record_batch::empty_batch;
 use crate::replica::Partition;
 use crate::replica::waiters::Changes;
 use crate::types::piece::Piece;
@@ -229,10 +228,7 @@ impl Session {
 
 /// Takes a follower over offsets that compaction has left without records. Otherwise it would never reach the end of the log.
 pub(super) fn gap(partition: &Partition, range: &ReadRange) -> Result<Records<Piece>, LogError> {
-    let last_offset = range.end_offset - 1;
-    let epoch = partition.log().epoch_at(last_offset)?.unwrap_or(partition.leadership().leader_epoch);
-    // Of one offset, so that no truncation falls into it.
-    let batch = empty_batch(last_offset, last_offset, epoch);
+    let batch = partition.log().empty_batch_at(range.end_offset - 1)?;
     Ok(Records { bytes: batch.len(), pieces: vec![Piece::Memory(batch)], ..Records::default() })
 }
 
