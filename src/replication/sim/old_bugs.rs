@@ -35,9 +35,12 @@ pub enum OldBug {
     /// A refill took a deleted value from a replica whose tombstone was damaged, and kept it.
     UncomparedRefill,
     /// A replica took deleted values from one that had gone back, because its metadata still had that one in the ISR.
+    /// It includes the next one, which would hide most of its harm.
     IsrIsUpToDate,
     /// A mended log took aborted records for committed ones, because their transaction was still open at the source.
     OpenIsCommitted,
+    /// A follower that had dropped committed records stayed in the ISR, and could be elected.
+    TruncatedInIsr,
     /// A replica lacked the values that it had compacted in favour of records which an unclean election then lost.
     CompactedBeforeRewind,
     /// Between two truncations, a follower had transactions open whose records only its leader had.

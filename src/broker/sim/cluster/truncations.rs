@@ -6,6 +6,7 @@ use crate::cluster::decide::brokers::fence;
 use crate::cluster::decide::elections::elect_unclean;
 use crate::cluster::decide::log_ends::LogEnds;
 use crate::protocol::batch_builder::BatchBuilder;
+use crate::protocol::record_batch::empty_batch;
 use crate::sim::memory_store::Fault;
 use crate::store::{Durability, LogStore, NewRun, ReadRequest, Replacement, RunInfo, StateKind, StateRow, Write};
 
@@ -257,4 +258,39 @@ fn a_follower_without_epochs_is_mended_after_an_unclean_election() {
         check_all_have(&mut world, "key", Some("acknowledged")).await;
     });
     assert_eq!(found, None);
+}
+
+/// A leader of 0.2.0 can send such a batch for a gap at the start of a compacted log.
+#[test]
+fn a_follower_with_a_wrong_epoch_leaves_the_isr_before_it_truncates() {
+    check(OldBug::TruncatedInIsr, "is in the ISR without its records", async |world| {
+        write(world, "key", Some("newer")).await;
+        let [first_leader, ..] = roles(world);
+        world.stop(first_leader).await;
+        world.heal().await;
+
+        // The last of the replicas is elected last.
+        let id = TopicIdPartition { topic_id: world.topic_id, partition: 0 };
+        let state =
+            |world: &World| world.newest_image().expect("metadata").partition(&id).expect("a partition").clone();
+        let before = state(world);
+        let follower = *before.replicas.iter().rfind(|one| **one != before.leader).expect("a follower");
+        let copy = replica(world, follower);
+        copy.log().truncate(0).await.expect("truncated");
+        let gap = empty_batch(0, 0, before.leader_epoch);
+        copy.append_replicated(&gap, before.leader_epoch).expect("queued").done().await.expect("written");
+        world.stop(follower).await;
+        world.start(follower).await;
+        until(|| state(world).isr.contains(&follower) && replica(world, follower).high_watermark() == 2).await;
+
+        let copy = replica(world, follower);
+        let cluster = world.processes.lock()[&follower].cluster.clone();
+        let isr_at_truncation = async {
+            until(|| copy.log().truncations() > 0).await;
+            cluster.image().partition(&id).expect("a partition").isr.clone()
+        };
+        let (isr, ()) = tokio::join!(isr_at_truncation, world.stop(before.leader));
+        assert!(!isr.contains(&follower), "{follower} is in the ISR without its records");
+        check_all_have(world, "key", Some("newer")).await;
+    });
 }

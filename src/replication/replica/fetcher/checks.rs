@@ -7,10 +7,12 @@ use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
 use super::{Followed, MISSED_AFTER, Session};
+use crate::cluster::decide::losses::is_counted_on;
+use crate::log::LogError;
 use crate::replica::comparison::{Comparison, Finding};
 use crate::replica::leaders::{LeaderConnection, LeaderError};
 use crate::replica::replicator::Replicator;
-use crate::types::BrokerId;
+use crate::types::{BrokerId, LeaderEpoch};
 
 /// How long comparisons may delay the next fetch of the other partitions.
 const SLICE: Duration = Duration::from_millis(20);
@@ -222,6 +224,31 @@ impl Followed {
             self.set_check(Check::LeaderWentBack);
         }
         refuses
+    }
+
+    /// Whatever the reason for a truncation of committed records is, no election may count on this replica afterwards.
+    /// Returns whether the truncation must wait until it has left the ISR.
+    pub(super) fn leaves_before_truncation(
+        &self,
+        epoch: LeaderEpoch,
+        end_offset: i64,
+        replicator: &Replicator,
+    ) -> Result<bool, LogError> {
+        #[cfg(any(test, feature = "testing"))]
+        if crate::sim::old_bugs::OldBug::TruncatedInIsr.is_back() {
+            return Ok(false);
+        }
+
+        let log = self.partition.log();
+        if log.diverges_at(epoch, end_offset)?.max(log.start_offset()) >= self.partition.high_watermark() {
+            return Ok(false);
+        }
+
+        let (id, own_id) = (self.partition.id(), replicator.replicas.broker_id());
+        if replicator.cluster.image().partition(&id).is_some_and(|state| is_counted_on(state, own_id)) {
+            replicator.replicas.pending_changes.lost.add(id);
+        }
+        Ok(self.is_in_isr(replicator))
     }
 
     fn log_loss_of_leader(&self, offset: i64) {
