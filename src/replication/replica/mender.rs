@@ -378,7 +378,7 @@ impl<'a> Attempt<'a> {
                     warn!(%topic, partition = index, from, to, %error, "this broker cannot read records that may be intact, and no replica in the ISR has delivered them. Make the file readable for it");
                 }
                 (Outcome::Awaited, _) => {
-                    warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer, and the bucket if there is one. If all replicas log this for the same offsets, stop one broker and run `ottla store repair`");
+                    warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer, and the bucket if there is one. If all replicas log this for the same offsets, or no follower gets past them, stop one that logs it and run `ottla store repair`");
                 }
                 _ => {}
             }
