@@ -31,6 +31,7 @@ use super::partition::{Damage, LeaderLog, Location, Outcome, Partition, ReplicaE
 use super::replicator::Replicator;
 use super::rows;
 use crate::cluster::PartitionState;
+use crate::config::outdated_replica::OutdatedReplicaPolicy;
 use crate::log::LogError;
 use crate::log::compaction::purged_end_row;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch, Source};
@@ -668,21 +669,24 @@ impl<'a> Attempt<'a> {
                 Some(_) => return Ok(Answer::Silent),
             }
             patch.source_committed_end = if self.partition.was_rewound_after(0) { 0 } else { data.high_watermark };
-            patch.open_at_source = if self.takes_undecided(source, patch) { Vec::new() } else { open_in(&data) };
+            let policy = self.policy_for_undecided(source, patch);
+            patch.open_at_source = if policy == OutdatedReplicaPolicy::Copy { Vec::new() } else { open_in(&data) };
             let added = match patch.add(self.partition.log(), &records, &aborted_in(&data)) {
                 Err(LogError::Batch(_)) => return Ok(Answer::Silent),
                 added => added?,
             };
-            // It will get the markers, unless it is outdated.
-            let awaits_markers = added.has_undecided && !patch.takes_only_deletions;
-            if awaits_markers || (added.differs && self.may_accept_later(patch, from)?) {
+            if added.has_undecided && policy == OutdatedReplicaPolicy::Wait {
+                self.report_undecided(source, patch);
                 return Ok(Answer::Silent);
             }
-            if added.differs && patch.source != Source::Leader {
+            if added.differs && self.may_accept_later(patch, from)? {
+                return Ok(Answer::Silent);
+            }
+            if added.has_undecided || (added.differs && patch.source != Source::Leader) {
                 answer = Answer::Partial;
             }
             let Some(end_offset) = added.end_offset.filter(|end| *end > from) else { return Ok(Answer::Silent) };
-            if data.error_code == 0 && !added.differs && !patch.takes_only_deletions {
+            if data.error_code == 0 && !added.differs && !added.has_undecided && !patch.takes_only_deletions {
                 patch.confirm(from..end_offset);
             }
             at = end_offset;

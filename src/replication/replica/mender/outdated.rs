@@ -42,10 +42,27 @@ impl Attempt<'_> {
             && !self.partition.damage().follows_replicas.is_empty()
     }
 
-    /// An outdated replica never learns how its open transactions have ended. They may be committed, so a person decides
-    /// about them as about its other values. Its tombstones are taken unasked, so those must not be aborted ones.
-    pub(super) fn takes_undecided(&self, source: BrokerId, patch: &Patch) -> bool {
-        self.is_outdated.get(&source) == Some(&true) && !patch.takes_only_deletions
+    /// For records whose transaction is open at the source, and may be aborted (`log/patch/outcomes.rs`). Usually the
+    /// source gets the marker soon.
+    pub(super) fn policy_for_undecided(&self, source: BrokerId, patch: &Patch) -> OutdatedReplicaPolicy {
+        if patch.takes_only_deletions {
+            // Nobody was asked, and an aborted tombstone would delete a key.
+            OutdatedReplicaPolicy::Ignore
+        } else if self.is_outdated.get(&source) == Some(&true) {
+            // It never gets the marker. A person decides about all its values at once.
+            OutdatedReplicaPolicy::Copy
+        } else if self.leads() {
+            // The damage of this log may keep the marker from it.
+            OutdatedReplicaPolicy::of(&self.partition.config())
+        } else {
+            OutdatedReplicaPolicy::Wait
+        }
+    }
+
+    pub(super) fn report_undecided(&self, source: BrokerId, patch: &Patch) {
+        if self.leads() && self.partition.note_declined() {
+            warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?patch.offsets, source, "a replica that lags has these records, but not the markers of their transactions, so they may be aborted. If it cannot catch up, set ottla.outdated.replica.policy for the topic: copy takes them, and ignore lets `ottla store repair` give them up");
+        }
     }
 
     /// Copies only the tombstones and markers of an outdated replica. Returns false if it does not answer.
