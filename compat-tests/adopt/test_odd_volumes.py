@@ -128,15 +128,21 @@ def test_the_finish_keeps_a_segment_that_was_incomplete_at_the_swap(share: float
 
 def test_a_missing_segment_comes_from_the_other_replicas(tmp_path: pathlib.Path) -> None:
     with Site.stored("2.8-three", tmp_path) as site:
-        # Whoever leads has a hole.
+        late, leader, last = site.nodes
         for number, node in enumerate(site.nodes):
-            node.changes |= node.quorum()
+            node.changes |= node.quorum() | {"controller.quorum.voters": f"{leader.number}@127.0.0.1:{leader.controller_port}"}
+            if node is not leader:
+                node.changes |= {"process.roles": "broker", "listeners": node.listeners()}
             [data] = node.folders
             segment = sorted(data.glob("plain-0/*.log"))[2 + number]
             for file in data.glob(f"plain-0/{segment.stem}.*"):
                 file.unlink()
 
-        with site.ottla():
+        first = leader.spawn_ottla()
+        first.wait_for("it has asked", lambda: "consumers wait there" in first.log() or "has all records again" in first.log())
+        assert "has all records again" not in first.log()
+
+        with site.running([late.spawn_ottla(), first, last.spawn_ottla()]):
             assert content.read(site.bootstrap, {"plain": 1})["plain-0"] == site.expected["content"]["records"]["plain-0"]
             until("all replicas are in sync", lambda: content.is_in_sync(site))
             assert content.observe(site.bootstrap) == site.expected["content"]

@@ -80,7 +80,7 @@ impl<'a> Peers<'a> {
         let image = archiver.cluster.image();
         let own_id = archiver.replicas.broker_id();
         let mut ids = image.partition(&id).map(|state| state.replicas.to_vec()).unwrap_or_default();
-        ids.retain(|other| *other != own_id && image.broker(*other).is_some());
+        ids.retain(|other| *other != own_id && image.expects_broker(*other));
 
         let connections = Connections::new(&*archiver.leaders, &image, own_id, id);
         Self { ids, connections, aborted: BTreeMap::new(), unreached: None }

@@ -14,7 +14,7 @@ mod remains;
 mod returned;
 
 use bytes::Bytes;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -76,6 +76,8 @@ pub struct Patch {
     /// Batches of damaged runs whose records are intact, but whose offsets are in doubt.
     pub unplaced: Vec<Bytes>,
     aborted: Vec<AbortedTransaction>,
+    /// Those that have no row in this log yet.
+    learned_aborts: Vec<AbortedTransaction>,
     added_bytes: usize,
     has_new_markers: bool,
     has_dropped: bool,
@@ -150,6 +152,7 @@ impl PartitionLog {
             unknown: Vec::new(),
             unplaced: Vec::new(),
             aborted: Vec::new(),
+            learned_aborts: Vec::new(),
             added_bytes: 0,
             has_new_markers: false,
             has_dropped: false,
@@ -413,19 +416,19 @@ impl Patch {
         let mut added = Added::default();
         let mut later = aborted.to_vec();
         later.sort_unstable_by_key(|(_, first_offset)| std::cmp::Reverse(*first_offset));
-        let mut aborting = HashSet::new();
+        // The first offset of each producer's aborted transaction, until its marker.
+        let mut aborting = HashMap::new();
         let common_end = self.source_committed_end.max(self.end_of_equal_batches(records));
         for view in Batches::new(records) {
             let view = view?;
             view.check_crc()?;
             let (header, batch) = (view.header, Batch::of(&view, records));
             added.end_offset = Some(header.last_offset() + 1);
-            while let Some((producer_id, _)) = later.pop_if(|(_, first_offset)| *first_offset <= header.last_offset()) {
-                aborting.insert(producer_id);
+            while let Some((producer_id, from)) = later.pop_if(|(_, from)| *from <= header.last_offset()) {
+                aborting.insert(producer_id, from);
             }
-            if batch.marker().is_some_and(|marker| !marker.committed) {
-                aborting.remove(&header.producer_id);
-            }
+            let is_abort = batch.marker().is_some_and(|marker| !marker.committed);
+            let aborted_from = if is_abort { aborting.remove(&header.producer_id) } else { None };
             if batch.is_filler() {
                 continue;
             }
@@ -445,13 +448,14 @@ impl Patch {
             }
             let is_data = header.attributes.is_transactional() && !header.attributes.is_control();
             // Compaction has removed this transaction here, or it began in a copied hole.
-            if is_data && aborting.contains(&header.producer_id) && self.would_be_visible(log, &header)? {
+            if is_data && aborting.contains_key(&header.producer_id) && self.would_be_visible(log, &header)? {
                 continue;
             }
             if is_data && self.is_undecided(log, &header)? {
                 added.has_undecided = true;
             } else if self.put(batch) {
                 self.added_bytes += header.size_bytes();
+                aborted_from.map_or(Ok(()), |first_offset| self.note_abort(log, &header, first_offset))?;
             }
         }
         Ok(added)
@@ -611,6 +615,7 @@ impl Patch {
             state.push(StateRow { kind: StateKind::Partition, key: MENDED.into(), value: Some(Bytes::new()) });
         }
         state.extend(self.lost_batches_row(log)?);
+        state.extend(self.rows_of_aborts(log));
         let runs = self.new_runs();
         let replacement = Replacement { local_id: self.place.local_id, replaced: self.runs, runs, state };
         let is_replaced = self.place.store.replace_if(replacement, log.while_untruncated(self.truncations)).await?;

@@ -210,7 +210,7 @@ impl<'a> Attempt<'a> {
         let state = image.partition(&partition.id())?.clone();
         let mut others: Vec<BrokerId> = state.replicas.to_vec();
         // Nobody waits for a broker that people have unregistered. If it comes back, it is asked then (`newcomers.rs`).
-        others.retain(|id| *id != replicator.replicas.broker_id() && image.broker(*id).is_some());
+        others.retain(|id| *id != replicator.replicas.broker_id() && image.expects_broker(*id));
         others.sort_by_key(|id| *id != state.leader);
         let connections =
             Connections::new(&*replicator.leaders, &image, replicator.replicas.broker_id(), partition.id());

@@ -7,6 +7,9 @@ use super::Patch;
 use crate::log::transactions::AbortedTransaction;
 use crate::log::{LogError, PartitionLog};
 use crate::protocol::record_batch::BatchHeader;
+#[cfg(any(test, feature = "testing"))]
+use crate::sim::old_bugs::OldBug;
+use crate::store::{StateKind, StateRow};
 
 impl Patch {
     /// For an offer: the producer and the first offset of each transaction among its batches that had no marker below
@@ -33,6 +36,35 @@ impl Patch {
         self.aborted.iter().any(|one| one.producer_id == header.producer_id && holds(one))
     }
 
+    /// For an added abort marker. If one of Kafka's segments was missing at the swap, so was its index of aborted
+    /// transactions, and the records before that segment would stay visible.
+    pub(super) fn note_abort(
+        &mut self,
+        log: &PartitionLog,
+        marker: &BatchHeader,
+        first_offset: i64,
+    ) -> Result<(), LogError> {
+        let last_offset = marker.last_offset();
+        if self.aborted.iter().all(|one| one.last_offset != last_offset) && last_offset >= log.purged_end()? {
+            // A lower stable offset than the real one only makes searches longer.
+            let producer_id = marker.producer_id;
+            self.learned_aborts.push(AbortedTransaction {
+                producer_id,
+                first_offset,
+                last_offset,
+                last_stable_offset: 0,
+            });
+        }
+        Ok(())
+    }
+
+    /// Also lets readers look for these rows.
+    pub(super) fn rows_of_aborts(&self, log: &PartitionLog) -> Vec<StateRow> {
+        self.learned_aborts.iter().for_each(|one| log.last_aborted.append(one.last_offset));
+        let rows = self.learned_aborts.iter().map(AbortedTransaction::row);
+        rows.map(|(key, value)| StateRow { kind: StateKind::AbortedTransaction, key, value: Some(value) }).collect()
+    }
+
     /// Whether nothing would hide the records of this batch if its transaction were aborted.
     pub(super) fn would_be_visible(&self, log: &PartitionLog, header: &BatchHeader) -> Result<bool, LogError> {
         if self.is_aborted(header) {
@@ -47,7 +79,7 @@ impl Patch {
     /// Whether the batch is new, and neither this log nor the source can tell how its transaction has ended.
     pub(super) fn is_undecided(&self, log: &PartitionLog, header: &BatchHeader) -> Result<bool, LogError> {
         #[cfg(any(test, feature = "testing"))]
-        if crate::sim::old_bugs::OldBug::OpenIsCommitted.is_back() {
+        if OldBug::OpenIsCommitted.is_back() || OldBug::IsrIsUpToDate.is_back() {
             return Ok(false);
         }
 

@@ -279,6 +279,18 @@ async fn mend(log: &PartitionLog, source: &PartitionLog) -> bool {
 }
 
 #[tokio::test]
+async fn an_abort_marker_whose_row_is_missing_too_hides_its_records_again() {
+    let ((damaged, committed), (intact, _)) = (with_transactions(), with_transactions());
+    let [aborted] = damaged.log.aborted_between(0, i64::MAX).expect("rows")[..] else { panic!("one is aborted") };
+    damaged.log.store_rows(vec![removed(aborted.last_offset)]).expect("stored");
+    damaged.store.break_run(aborted.last_offset);
+    assert_eq!(damaged.log.aborted_between(0, i64::MAX), Ok(Vec::new()));
+
+    assert!(mend(&damaged.log, &intact.log).await);
+    assert_eq!(visible(&damaged.log).await, committed);
+}
+
+#[tokio::test]
 async fn two_replicas_with_bad_bytes_in_one_run_have_all_batches_together() {
     let (leader, _) = with_transactions();
     let whole = all_batches(&leader.log).await;

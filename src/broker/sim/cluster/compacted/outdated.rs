@@ -67,9 +67,9 @@ impl History {
         self.heal_and_check().await;
     }
 
-    fn spoil_all(&self, id: BrokerId) {
+    fn spoil_first_runs(&self, id: BrokerId, count: usize) {
         let stored = self.world.stored(id, 0).expect("a replica");
-        for run in stored.runs() {
+        for run in stored.runs().into_iter().take(count) {
             stored.disk.spoil(stored.local_id, run.base_offset, Fault::BadSector);
         }
     }
@@ -149,7 +149,7 @@ async fn mend_before_the_quorum_knows(seed: u64) {
     history.purge().await;
     history.heal_and_check().await;
 
-    history.spoil_all(damaged);
+    history.spoil_first_runs(damaged, usize::MAX);
     history.world.kill(outdated).await;
     history.world.machines.lock().insert(outdated, copy);
     history.world.start(outdated).await;
@@ -161,6 +161,7 @@ async fn mend_before_the_quorum_knows(seed: u64) {
 fn a_replica_that_has_gone_back_is_outdated_while_it_is_still_in_the_isr() {
     let finding = |seed| archives::finding_in(seed, mend_before_the_quorum_knows(seed));
     assert_eq!((0..8).find_map(finding), None);
+    assert_eq!(OldBug::OpenIsCommitted.put_back(|| (0..8).find_map(finding)), None, "also without the second guard");
 
     let found = OldBug::IsrIsUpToDate.put_back(|| (0..100).find_map(finding));
     assert!(found.as_ref().is_some_and(|said| said.contains("instead of")), "{found:?}");
@@ -210,7 +211,7 @@ async fn mend_copy_from_lagging_replica(seed: u64) {
     history.world.quorum.cut(lagging, leader);
     history.world.start(lagging).await;
     sleep(divergence::SETTLED).await;
-    history.spoil_all(copy);
+    history.spoil_first_runs(copy, 1);
     values(&divergence::replica(&history.world, copy), i64::MAX);
     sleep(divergence::SETTLED).await;
     history.heal_and_check().await;
