@@ -157,6 +157,13 @@ def test_files_that_zookeeper_had_before_kafka_stopped_are_refused(tmp_path: pat
         assert "ZooKeeper's files are from before this Kafka stopped" in site.node.refusal()
 
         log.write_bytes(transactions)
+        epochs = site.node.folders[0] / "empty-0" / "leader-epoch-checkpoint"
+        checkpoint = epochs.read_bytes()
+        # As if Kafka had run once more.
+        epochs.write_text("0\n1\n99 0\n")
+        assert "ZooKeeper's files are from before this Kafka stopped" in site.node.refusal()
+
+        epochs.write_bytes(checkpoint)
         with site.ottla():
             assert content.observe(site.bootstrap) == site.expected["content"]
 

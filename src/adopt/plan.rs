@@ -78,14 +78,15 @@ impl Plan {
             surveys.push((folder.home.clone(), survey));
         }
         let logs: Vec<&KafkaLog> = surveys.iter().flat_map(|(_, survey)| &survey.partitions).collect();
-        let mut is_outdated = false;
+        // A Kafka that stops cleanly ends its session.
+        let mut has_open_session = false;
         let (source, mut metadata) = if !uses_zookeeper {
             (Source::KRaft, kraft::find(folders)?)
         } else if let Some(found) = zookeeper::find(config, cluster_id.as_deref(), &logs, say)? {
             cluster_id = Some(found.cluster_id);
             notes.extend(found.notes);
             let stopped_cleanly = surveys.iter().any(|(_, survey)| survey.stopped_cleanly);
-            is_outdated = stopped_cleanly && found.running_in_files.contains(&node_id);
+            has_open_session = stopped_cleanly && found.running_in_files.contains(&node_id);
             (Source::ZooKeeper(found.place), found.metadata)
         } else {
             notes.push(zookeeper::GUESSED.to_owned());
@@ -101,9 +102,12 @@ impl Plan {
         let (needed_settings, obstacles) = (found.needed, found.obstacles);
         let mut plan =
             Self { node_id, cluster_id, source, metadata, ancestry, surveys, needed_settings, notes, obstacles };
-        plan.obstacles.extend(is_outdated.then(|| zookeeper::OUTDATED_FILES.to_owned()));
         plan.check_metadata();
-        plan.match_folders();
+        let has_newer_log = plan.match_folders();
+        let reads_files = matches!(plan.source, Source::ZooKeeper(_)) && !config.adopt_zookeeper_dirs.is_empty();
+        if reads_files && (has_open_session || has_newer_log) {
+            plan.obstacles.push(zookeeper::OUTDATED_FILES.to_owned());
+        }
         plan.obstacles.extend(plan.surveys.iter().filter_map(|(home, survey)| space::shortage(home, survey)));
         Ok(plan)
     }
@@ -162,9 +166,10 @@ impl Plan {
         }
     }
 
-    /// Compares the partitions' folders with the metadata.
-    fn match_folders(&mut self) {
+    /// Compares the partitions' folders with the metadata. Returns whether one has a leader epoch that these do not know.
+    fn match_folders(&mut self) -> bool {
         let (mut here, mut strays) = (BTreeSet::new(), Vec::new());
+        let mut has_newer_log = false;
         for log in self.surveys.iter().flat_map(|(_, survey)| &survey.partitions) {
             let (id, name) = (topic_id(&self.metadata, log), format!("{}-{}", log.topic, log.partition));
             let topic = self.metadata.topics.get_mut(&log.topic).filter(|topic| topic.id == id);
@@ -173,6 +178,7 @@ impl Plan {
                 strays.push(name);
                 continue;
             };
+            has_newer_log |= log.last_epoch > Some(known.leader_epoch);
             known.leader_epoch = known.leader_epoch.max(log.last_epoch.unwrap_or(0));
             if !here.insert((log.topic.as_str(), log.partition)) {
                 self.obstacles.push(format!("two log directories have {name}. Move the outdated folder away"));
@@ -193,6 +199,7 @@ impl Plan {
                 some_of(strays)
             ));
         }
+        has_newer_log
     }
 
     fn other_brokers(&self) -> BTreeSet<BrokerId> {

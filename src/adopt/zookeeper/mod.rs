@@ -34,9 +34,8 @@ pub(super) const GUESSED: &str = "without ZooKeeper (zookeeper.connect), the top
     All topics get unlimited retention, and those that Kafka has compacted get an unlimited min.compaction.lag.ms, so that nothing is deleted. \
     Set these and cleanup.policy again with `ottla configs`";
 
-/// A Kafka that stops cleanly ends its session. Older files may count on replicas that have fallen behind since.
 pub(super) const OUTDATED_FILES: &str = "ZooKeeper's files are from before this Kafka stopped, so they may have old ISRs, settings and ACLs. \
-    Stop all Kafkas, and then copy the files again. If ZooKeeper has stopped first, let it run for a minute before you do that";
+    Stop all Kafkas, and then copy the files again. If ZooKeeper has stopped first, let it run for a minute before you do that. Or let Ottla read the running ZooKeeper";
 
 /// How long a start waits for other Kafkas to stop. The znode of one that was killed stays for its session's timeout.
 const KAFKAS_STOP_WITHIN: Duration = Duration::from_secs(90);
