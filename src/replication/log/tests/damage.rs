@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use super::transactions::{copy, end, produce};
 use super::*;
-use crate::log::patch::PATCH_RUNS;
+use crate::log::patch::{PATCH_RUNS, Source};
 use crate::log::repair::{has_stand_ins_around, remove_damaged, remove_false_commits, restore_commit_markers};
 use crate::log::transactions::removed;
 use crate::protocol::end_marker::EndMarker;
@@ -118,6 +118,21 @@ async fn a_gap_before_the_first_known_epoch_hides_no_epoch_from_a_follower() {
     append(&follower, leader.log.empty_batch_at(4).expect("rows"));
     copy(&leader.log, &follower.log).await;
     assert_eq!([5, 9].map(|offset| follower.log.epoch_at(offset)), [Ok(Some(2)), Ok(Some(3))]);
+}
+
+#[tokio::test]
+async fn a_log_with_too_new_an_epoch_is_mended_from_its_leader() {
+    let (leader, follower) = (with_epochs(&[1, 1, 2]), fixture());
+    follower.log.append_replicated(&empty_batch(1, 1, 2), &Copying::with(removed(0))).expect("queued");
+    settle(&*follower.store);
+    copy(&leader.log, &follower.log).await;
+    follower.store.break_run(2);
+
+    let mut patch = follower.log.begin_patch(2..6, PATCH_RUNS).await.expect("a patch");
+    patch.source = Source::Leader;
+    patch.add(&follower.log, &all_batches(&leader.log).await, &[]).expect("batches");
+    assert!(patch.damage.is_some());
+    assert_eq!(patch.first_missing(2), None);
 }
 
 #[tokio::test]
