@@ -661,9 +661,6 @@ impl Followed {
         let location = match ResponseError::try_from_code(data.error_code) {
             None if data.diverging_epoch.epoch >= 0 => {
                 let (epoch, end_offset) = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset);
-                if self.leaves_before_truncation(epoch, end_offset, replicator)? {
-                    return Ok(Next::Rest);
-                }
                 Location::Diverges { epoch, end_offset }
             }
             None => Location::Continues,

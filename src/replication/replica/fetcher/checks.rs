@@ -8,11 +8,10 @@ use tracing::{debug, error, warn};
 
 use super::{Followed, MISSED_AFTER, Session};
 use crate::cluster::decide::losses::is_counted_on;
-use crate::log::LogError;
 use crate::replica::comparison::{Comparison, Finding};
 use crate::replica::leaders::{LeaderConnection, LeaderError};
 use crate::replica::replicator::Replicator;
-use crate::types::{BrokerId, LeaderEpoch};
+use crate::types::BrokerId;
 
 /// How long comparisons may delay the next fetch of the other partitions.
 const SLICE: Duration = Duration::from_millis(20);
@@ -226,42 +225,22 @@ impl Followed {
         refuses
     }
 
-    /// Whatever the reason for a truncation of committed records is, no election may count on this replica afterwards.
-    /// Returns whether the truncation must wait until it has left the ISR.
-    pub(super) fn leaves_before_truncation(
-        &self,
-        epoch: LeaderEpoch,
-        end_offset: i64,
-        replicator: &Replicator,
-    ) -> Result<bool, LogError> {
-        #[cfg(any(test, feature = "testing"))]
-        if crate::sim::old_bugs::OldBug::TruncatedInIsr.is_back() {
-            return Ok(false);
-        }
+    fn log_loss_of_leader(&self, offset: i64) {
+        error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offset, "the leader has lost records: its machine went back in time, for example to a snapshot. This replica keeps them, and asks to lead");
+    }
 
-        let log = self.partition.log();
-        if log.diverges_at(epoch, end_offset)?.max(log.start_offset()) >= self.partition.high_watermark() {
-            return Ok(false);
+    /// The high watermark never passes a member of the ISR or an eligible replica, unless that one went back in time. Then
+    /// it must not be elected before it has caught up.
+    pub(super) fn check_own_end(&self, data: &PartitionData, replicator: &Replicator) {
+        // Without a lease, this broker may not have heard that it has left the ISR.
+        let knows_isr = !replicator.cluster.lease().is_over();
+        if self.has_gap || self.asked_from >= data.high_watermark || !knows_isr {
+            return;
         }
 
         let (id, own_id) = (self.partition.id(), replicator.replicas.broker_id());
         if replicator.cluster.image().partition(&id).is_some_and(|state| is_counted_on(state, own_id)) {
             replicator.replicas.pending_changes.lost.add(id);
-        }
-        Ok(self.is_in_isr(replicator))
-    }
-
-    fn log_loss_of_leader(&self, offset: i64) {
-        error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offset, "the leader has lost records: its machine went back in time, for example to a snapshot. This replica keeps them, and asks to lead");
-    }
-
-    /// The high watermark never passes a member of the ISR, unless that one went back in time. Then it must not be
-    /// elected before it has caught up.
-    pub(super) fn check_own_end(&self, data: &PartitionData, replicator: &Replicator) {
-        // Without a lease, this broker may not have heard that it has left the ISR.
-        let knows_isr = !replicator.cluster.lease().is_over();
-        if !self.has_gap && self.asked_from < data.high_watermark && knows_isr && self.is_in_isr(replicator) {
-            replicator.replicas.pending_changes.lost.add(self.partition.id());
         }
     }
 }

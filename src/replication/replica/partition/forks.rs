@@ -111,6 +111,7 @@ impl Partition {
             }
             None => "this replica has records without leader epochs, which its leader does not seem to have",
         };
+        self.check_may_truncate(offset)?;
         let reopened = reopening::open_at_fork(leaders, self, leader_epoch, offset).await?;
         let _saved = truncated::save_acknowledged(self, offset).await?;
         let needs_refill = self.plan_refill(offset).await?;
