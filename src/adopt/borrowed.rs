@@ -51,7 +51,7 @@ pub fn restore_borrowed(store_dir: &Path) -> Result<(), AdoptError> {
 pub(super) fn restore(folder: &Folder) -> Result<(), AdoptError> {
     let home = &folder.home;
     // Ottla 0.2 leaves the copy when it finishes the adoption.
-    if !records::is_on_trial(home) {
+    if !records::is_on_trial(home)? {
         return Ok(());
     }
 

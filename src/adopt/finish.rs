@@ -158,7 +158,7 @@ fn is_open(home: &Path) -> bool {
 /// Finishes the adoption if somebody has asked for that. Returns whether nothing is left to do.
 pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<bool, AdoptError> {
     // The barrier comes first, and it is cheaper to look for.
-    if !folders.iter().any(Folder::has_barrier)
+    if !folders.iter().any(Folder::may_have_barrier)
         || !matches!(phase(&states(folders)?), Some(Phase::Finishing | Phase::Finished))
     {
         return Ok(false);

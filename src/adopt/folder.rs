@@ -170,7 +170,7 @@ impl Folder {
     }
 
     pub(super) fn remove_leftover_barrier(&self) -> Result<(), AdoptError> {
-        if self.has_note(BARRIER_LASTS) { Ok(()) } else { self.remove_barrier() }
+        if self.try_has_note(BARRIER_LASTS)? { Ok(()) } else { self.remove_barrier() }
     }
 
     /// For a folder that Kafka never had. Its controller would vote there with an empty log, unless it fails at this file.
@@ -184,8 +184,8 @@ impl Folder {
         sync(&self.path)
     }
 
-    pub(super) fn has_barrier(&self) -> bool {
-        self.path.join(BARRIER).is_there()
+    pub(super) fn may_have_barrier(&self) -> bool {
+        self.path.join(BARRIER).may_be_there()
     }
 
     pub(super) fn remove_barrier(&self) -> Result<(), AdoptError> {
@@ -246,8 +246,13 @@ impl Folder {
         self.home.join(ADOPTION).is_there()
     }
 
+    /// `false` if the disk does not answer.
     pub(super) fn has_note(&self, name: &str) -> bool {
-        self.home.join(ADOPTION).join(name).is_there()
+        self.try_has_note(name).unwrap_or(false)
+    }
+
+    pub(super) fn try_has_note(&self, name: &str) -> Result<bool, AdoptError> {
+        is_there(&self.home.join(ADOPTION).join(name))
     }
 
     pub(super) fn forget(&self, name: &str) -> Result<(), AdoptError> {
@@ -315,6 +320,10 @@ pub(super) fn may_be_used(directory: &Path) -> bool {
 
 pub(super) fn may_have_store(directory: &Path) -> bool {
     directory.join(OWN).may_be_there() || has_records(directory)
+}
+
+pub(super) fn is_there(path: &Path) -> Result<bool, AdoptError> {
+    path.try_is_there().map_err(at(path))
 }
 
 /// Keeps other processes of Ottla out of all folders, and Kafka as far as that changes nothing.
@@ -477,4 +486,27 @@ pub(super) fn remove(folder: &Path, name: &str) -> Result<(), AdoptError> {
 
 pub(super) fn sync(folder: &Path) -> Result<(), AdoptError> {
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(at(folder))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_barrier_stays_if_the_disk_does_not_say_whether_it_must_last() {
+        let directory = tempfile::tempdir().unwrap();
+        let folder = Folder { path: directory.path().to_owned(), home: directory.path().join("home") };
+        fs::create_dir(&folder.home).unwrap();
+        folder.raise_barrier().unwrap();
+        // A link to itself fails each call, also for root.
+        let notes = folder.home.join(ADOPTION);
+        std::os::unix::fs::symlink(&notes, &notes).unwrap();
+
+        assert!(folder.remove_leftover_barrier().is_err());
+        assert!(folder.may_have_barrier());
+
+        fs::remove_file(&notes).unwrap();
+        folder.remove_leftover_barrier().unwrap();
+        assert!(!folder.may_have_barrier());
+    }
 }

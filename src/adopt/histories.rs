@@ -86,7 +86,7 @@ pub(super) fn check_single(folders: &[Folder]) -> Result<(), AdoptError> {
 fn without_state(folders: &[Folder]) -> Result<Vec<&Folder>, AdoptError> {
     let mut found = Vec::new();
     for folder in folders {
-        if folder.state()?.is_none() && records::is_on_trial(&folder.home) {
+        if folder.state()?.is_none() && records::is_on_trial(&folder.home)? {
             found.push(folder);
         }
     }
@@ -133,7 +133,7 @@ pub(super) const HALF_BACK: &str = "`ottla adopt --back` did not get to its end:
 pub fn keep_kafka(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptError> {
     let folders = Folder::all(config);
     let _locks = lock_all(&folders)?;
-    if without_state(&folders)?.iter().any(|folder| folder.has_barrier()) {
+    if without_state(&folders)?.iter().any(|folder| folder.may_have_barrier()) {
         return refuse(
             "the state of the adoption is lost, and `--back` or `--finish` may have changed only a part of Kafka's files. Run `ottla adopt --keep ottla`, and then repeat that command with --force",
         );
@@ -163,9 +163,10 @@ pub(super) fn note_given_back(folder: &Folder) -> Result<(), AdoptError> {
 }
 
 pub(super) fn kafkas_files(folders: &[Folder]) -> Result<KafkasFiles, AdoptError> {
+    let is_chosen = folders.iter().map(|folder| folder.try_has_note(CHOSEN)).collect::<Result<Vec<_>, _>>()?;
     Ok(if states(folders)?.iter().any(State::has_diverged) {
         KafkasFiles::Diverged
-    } else if folders.iter().any(|folder| folder.has_note(CHOSEN)) {
+    } else if is_chosen.contains(&true) {
         KafkasFiles::GivenBefore
     } else {
         KafkasFiles::AsAtTheSwap

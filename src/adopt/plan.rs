@@ -20,7 +20,6 @@ use crate::config::kafka_folder::{KafkaIdentity, is_home};
 use crate::config::key::split_list;
 use crate::config::meta_properties::{self, random_id_text};
 use crate::types::BrokerId;
-use crate::types::path_ext::PathExt;
 use crate::types::topic_name::validate_topic_name;
 
 /// Kafka goes on with its own producer ids when it comes back. If Ottla had used one of them, Kafka would drop new records
@@ -55,7 +54,7 @@ impl Plan {
     /// As [`Self::new`], from metadata that no running Kafka changes any more.
     pub(super) fn for_start(config: &BrokerConfig, folders: &[Folder], say: Say) -> Result<Self, AdoptError> {
         let KafkaIdentity { node_id, uses_zookeeper, .. } = identity(folders)?;
-        if !uses_zookeeper || has_left_zookeeper(config, folders) {
+        if !uses_zookeeper || has_left_zookeeper(config, folders)? {
             return Self::new(config, folders, say);
         }
 
@@ -70,7 +69,7 @@ impl Plan {
 
     pub(super) fn new(config: &BrokerConfig, folders: &[Folder], say: Say) -> Result<Self, AdoptError> {
         let KafkaIdentity { node_id, mut cluster_id, uses_zookeeper } = identity(folders)?;
-        let uses_zookeeper = uses_zookeeper && !has_left_zookeeper(config, folders);
+        let uses_zookeeper = uses_zookeeper && !has_left_zookeeper(config, folders)?;
         let (mut surveys, mut notes) = (Vec::new(), Vec::new());
         for folder in folders.iter().filter(|folder| config.log_dirs().contains(&folder.home)) {
             let survey = records::survey(&folder.path, &progress("reading what Kafka had not synced", say))?;
@@ -339,12 +338,12 @@ fn topic_id(metadata: &Metadata, log: &KafkaLog) -> Uuid {
 
 /// A broker keeps its `meta.properties` when it migrates to KRaft. KRaft's log alone proves nothing either: it may be left
 /// from a migration that was reverted.
-fn has_left_zookeeper(config: &BrokerConfig, folders: &[Folder]) -> bool {
+fn has_left_zookeeper(config: &BrokerConfig, folders: &[Folder]) -> Result<bool, AdoptError> {
     let settings = config.static_settings();
     let has_roles = settings.get("process.roles").is_some_and(|roles| !roles.trim().is_empty());
     let names_zookeeper =
         !config.adopt_zookeeper_dirs.is_empty() || (settings.zookeeper_connect().is_some() && !has_roles);
-    !names_zookeeper && folders.iter().any(|folder| folder.path.join(kraft::LOG).is_there())
+    Ok(!names_zookeeper && kraft::folder_with_log(folders)?.is_some())
 }
 
 fn named_voters(config: &BrokerConfig) -> usize {

@@ -261,7 +261,7 @@ pub(super) fn is_new(folders: &[Folder]) -> Result<bool, AdoptError> {
     }
     check_not_partly_given_back(&states)?;
     Ok(match phase(&states) {
-        None if folders.iter().any(|folder| folder.has_barrier() && !is_used(&folder.home)) => {
+        None if folders.iter().any(|folder| folder.may_have_barrier() && !is_used(&folder.home)) => {
             let homes = super::some_of(folders.iter().map(|folder| folder.home.display()));
             return refuse(format!(
                 "Ottla's files are missing: {homes}. Put them back, restore a backup, or set log.dirs to an empty folder"

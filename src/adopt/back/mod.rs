@@ -312,7 +312,7 @@ fn stage_metadata(config: &BrokerConfig, node: &Node, plan: Option<&Plan>) -> Re
     node.all.iter().try_for_each(|folder| OtherFiles::discard(&folder.home))?;
     let Some(plan) = plan else { return Ok(()) };
 
-    let with_log = node.all.iter().find(|folder| folder.path.join(kraft::LOG).is_there());
+    let with_log = kraft::folder_with_log(&node.all)?;
     let metadata_home = with_log.map_or_else(|| config.metadata_log_dir(), |folder| folder.home.clone());
     for folder in &node.all {
         let has_metadata = folder.home == metadata_home;
@@ -333,8 +333,10 @@ fn install(node: &mut Node) -> Result<(), AdoptError> {
     node.adopted.iter().try_for_each(Folder::raise_barrier)?;
     node.adopted.iter().try_for_each(|folder| folder.enter(Phase::GoingBack))?;
 
-    for plain in node.all.iter().filter(|folder| !folder.is_kafkas() && OtherFiles::are_staged(&folder.home)) {
-        node.adopted.push(fill::begin(plain, &node.all)?);
+    for plain in node.all.iter().filter(|folder| !folder.is_kafkas()) {
+        if OtherFiles::are_staged(&plain.home)? {
+            node.adopted.push(fill::begin(plain, &node.all)?);
+        }
     }
     node.adopted.iter().try_for_each(fill::complete)?;
     node.adopted.iter().try_for_each(|folder| records::install(&folder.home))?;

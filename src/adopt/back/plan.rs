@@ -236,7 +236,7 @@ fn find_route(
     const UNREAD: &str = "Ottla has adopted the topics without ZooKeeper's metadata";
     let why = match ancestry.keeper {
         MetadataStore::KRaft(_) => {
-            let has_log = node.adopted.iter().any(|folder| folder.path.join(kraft::LOG).is_there());
+            let has_log = kraft::folder_with_log(&node.adopted)?.is_some();
             let kafkas = match has_log.then(|| kraft::find(&node.adopted)).transpose() {
                 // Kafka may have stopped just after it had truncated the log.
                 Err(_) if histories::kafkas_files(&node.all)? == KafkasFiles::Diverged => None,

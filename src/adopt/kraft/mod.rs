@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use super::folder::Folder;
+use super::folder::{Folder, is_there};
 use super::metadata::Metadata;
 use super::{AdoptError, at, names, refuse};
 use crate::cluster::decide::features::METADATA_VERSION;
@@ -31,10 +31,19 @@ const MAX_BATCH_BYTES: u32 = 16 * 1024 * 1024;
 
 type Fault = Box<dyn std::error::Error>;
 
+pub(super) fn folder_with_log(folders: &[Folder]) -> Result<Option<&Folder>, AdoptError> {
+    for folder in folders {
+        if is_there(&folder.path.join(LOG))? {
+            return Ok(Some(folder));
+        }
+    }
+    Ok(None)
+}
+
 /// Reads the log in whichever folder has it.
 pub(super) fn find(folders: &[Folder]) -> Result<Metadata, AdoptError> {
     const TOO_OLD: &str = "this cluster has never started, or it is from a preview of KRaft. Run it with Apache Kafka 3.3 or later first, move with MirrorMaker, or set log.dirs to an empty folder";
-    let Some(folder) = folders.iter().find(|folder| folder.path.join(LOG).is_there()) else {
+    let Some(folder) = folder_with_log(folders)? else {
         if folders.iter().any(|folder| folder.path.join("@metadata-0").is_there()) {
             return refuse(TOO_OLD);
         }

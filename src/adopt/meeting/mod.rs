@@ -20,13 +20,13 @@ use tracing::info;
 pub use listener::LISTENER;
 pub use presence::Presence;
 
+use super::folder::is_there;
 use super::zookeeper::NONE;
 use super::zookeeper::connector::Connector;
 use super::{AdoptError, Folder, failed, refuse, start};
 use crate::config::kafka_folder::KafkaIdentity;
 use crate::config::meta_properties::QUORUM;
 use crate::config::{BrokerConfig, Origin, Settings};
-use crate::types::path_ext::PathExt;
 use board::{Board, Entry};
 use note::Note;
 use presence::Start;
@@ -73,7 +73,7 @@ pub fn attend(config: Arc<BrokerConfig>) -> Result<Met, AdoptError> {
         };
     }
 
-    let has_metadata = folder.join(QUORUM).is_there();
+    let has_metadata = is_there(&folder.join(QUORUM))?;
     match note {
         Some(note) if has_metadata || !note.is_alone() => again(&config, note),
         _ if has_metadata => {

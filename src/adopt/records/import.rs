@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::recovery::KafkaSegment;
 use super::survey::{KafkaLog, Survey, in_parallel};
 use super::walk::Walk;
-use super::{Progress, RecordsError, at, damaged, if_there, sync_names, write_note};
+use super::{Progress, RecordsError, at, damaged, if_there, is_there, sync_names, write_note};
 use crate::log::compaction::CLEAN_END;
 use crate::log::producers;
 use crate::protocol::batch_error::BatchError;
@@ -22,7 +22,6 @@ use crate::store::{
 };
 use crate::types::crc::crc32c;
 use crate::types::limits::{DECOMPRESSED_BATCH_MAX_BYTES, RUN_TARGET_BYTES};
-use crate::types::path_ext::PathExt;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// A file in the store's folder with all [`Origin`]s.
@@ -109,8 +108,8 @@ pub(super) fn read_origins(store_dir: &Path) -> Result<Option<Vec<Origin>>, Reco
 }
 
 /// Whether this store has adopted Kafka's logs, and has not finished that. A backup has not.
-pub fn is_on_trial(store_dir: &Path) -> bool {
-    store_dir.join(ORIGINS).is_there()
+pub fn is_on_trial(store_dir: &Path) -> Result<bool, RecordsError> {
+    is_there(&store_dir.join(ORIGINS))
 }
 
 /// Imports the partitions that have a target, durably. Does nothing if an earlier call has done that.

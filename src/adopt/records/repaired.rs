@@ -16,7 +16,6 @@ use crate::folder::NOTE_BYTES;
 use crate::store::check::Broken;
 use crate::store::{PartitionRow, RecordStore, spare};
 use crate::types::TopicIdPartition;
-use crate::types::path_ext::PathExt;
 
 /// A file in the store's folder, with all [`Removed`] offsets.
 const NOTE: &str = "repaired-offsets";
@@ -32,7 +31,7 @@ struct Removed {
 
 /// Call it before a repair removes these records.
 pub fn note_repair(store_dir: &Path, broken: &[Broken]) -> Result<(), RecordsError> {
-    if broken.is_empty() || !is_on_trial(store_dir) {
+    if broken.is_empty() || !is_on_trial(store_dir)? {
         return Ok(());
     }
 
@@ -158,7 +157,7 @@ fn has_more_than_store(store: &dyn RecordStore, row: &PartitionRow, segment: &Se
 
 fn keep(segment: &Path, kept: &Path) -> Result<(), RecordsError> {
     fs::create_dir_all(parent(kept)).map_err(at(kept))?;
-    if !kept.is_there() && fs::hard_link(segment, kept).is_err() {
+    if !is_there(kept)? && fs::hard_link(segment, kept).is_err() {
         let unfinished = kept.with_extension("tmp");
         fs::copy(segment, &unfinished).and_then(|_| File::open(&unfinished)?.sync_all()).map_err(at(kept))?;
         fs::rename(unfinished, kept).map_err(at(kept))?;

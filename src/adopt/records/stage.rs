@@ -96,8 +96,8 @@ impl OtherFiles {
         Ok(Self(stage))
     }
 
-    pub fn are_staged(home: &Path) -> bool {
-        home.join(OTHER_STAGE).is_there()
+    pub fn are_staged(home: &Path) -> Result<bool, RecordsError> {
+        is_there(&home.join(OTHER_STAGE))
     }
 
     /// Removes those of an attempt that did not get to its end.

@@ -11,7 +11,6 @@ use super::listing::partition_of;
 use super::{RecordsError, at, damaged, if_there, is_there, read_note, sync_names, write_note};
 use crate::store::io::borrowed::{self, KEPT, Locations, Pair, Paths, Verdict, is_same_file, is_segment, read_list};
 use crate::store::spare;
-use crate::types::path_ext::PathExt;
 
 /// In the store's folder. Only people delete its files.
 const OTHER_COPIES: &str = "other-copies";
@@ -57,7 +56,7 @@ fn all_incomplete(store_dir: &Path, locations: &Locations) -> Result<BTreeSet<St
 fn set_aside_unused(store_dir: &Path, pair: &Pair) -> Result<(), RecordsError> {
     let (kafkas, link) = (store_dir.join(&pair.kafkas_path), store_dir.join(KEPT).join(&pair.name));
     let folder = store_dir.join(OTHER_COPIES);
-    let place = unused_path(&folder, &pair.name);
+    let place = unused_path(&folder, &pair.name)?;
     let used = match pair.verdict {
         Verdict::Complete | Verdict::Cleaned => return Ok(()),
         Verdict::Restored => {
@@ -82,11 +81,15 @@ fn set_aside_unused(store_dir: &Path, pair: &Pair) -> Result<(), RecordsError> {
     Ok(())
 }
 
-fn unused_path(folder: &Path, name: &str) -> PathBuf {
-    (1..u32::MAX)
-        .map(|number| folder.join(format!("{name}.{number}")))
-        .find(|path| !path.is_there())
-        .unwrap_or_default()
+fn unused_path(folder: &Path, name: &str) -> Result<PathBuf, RecordsError> {
+    let mut number = 1;
+    loop {
+        let path = folder.join(format!("{name}.{number}"));
+        if !is_there(&path)? {
+            return Ok(path);
+        }
+        number += 1;
+    }
 }
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
@@ -156,7 +159,7 @@ pub fn take_replaced(store_dir: &Path) -> Result<(), RecordsError> {
     sync_names(&kept)?;
     sync_names(store_dir)?;
 
-    let place = unused_path(store_dir, REPLACED);
+    let place = unused_path(store_dir, REPLACED)?;
     if_there(&replaced, |replaced| fs::rename(replaced, &place))?;
     sync_names(store_dir)
 }

@@ -7,9 +7,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use super::{Fault, Fields, Tree, bytes, text};
+use crate::folder::is_there;
 use crate::protocol::compression::Compression;
 use crate::protocol::wire::Reader;
-use crate::types::path_ext::PathExt;
 use crate::{AdoptError, names, refuse};
 
 /// A file begins with four letters, a version and the id of the database.
@@ -54,7 +54,7 @@ fn list(folders: &[PathBuf], prefix: &str) -> Result<BTreeMap<i64, PathBuf>, Ado
     let mut files = BTreeMap::new();
     for folder in folders {
         let inner = folder.join("version-2");
-        let folder = if inner.is_there() { &inner } else { folder };
+        let folder = if is_there(&inner)? { &inner } else { folder };
         for name in names(folder)? {
             let zxid = name.strip_prefix(prefix).and_then(|rest| i64::from_str_radix(rest.split('.').next()?, 16).ok());
             files.extend(zxid.map(|zxid| (zxid, folder.join(&name))));

@@ -241,12 +241,10 @@ impl DiskQuorumStore {
         };
 
         let accepted = path.join(sync_mark::ACCEPTED);
-        if accepted.is_there() {
+        let failed =
+            |error| QuorumStoreError::Open { path: path.to_owned(), what: format!("{}: {error}", accepted.display()) };
+        if accepted.try_is_there().map_err(failed)? {
             store.mark_restored()?;
-            let failed = |error| QuorumStoreError::Open {
-                path: path.to_owned(),
-                what: format!("{}: {error}", accepted.display()),
-            };
             std::fs::remove_file(&accepted).map_err(failed)?;
         }
         Ok(store)
