@@ -247,7 +247,7 @@ impl Plan {
             let given = config.static_settings().get(name);
             let fits = |given| stored.as_ref().is_none_or(|stored| settings::can_replace(name, given, stored));
             if !given.is_some_and(fits) {
-                demands.push(format!("kafka-configs has set {name}, which Ottla takes only from its configuration. Set the same value there. If you do not want it, remove it in Kafka with --delete-config"));
+                demands.push(settings::demand_for(name));
             }
         }
         demands.extend(self.demand_of_quorum(config));

@@ -20,6 +20,7 @@ const LEAST_SEGMENT_BYTES: i64 = 1024 * 1024;
 /// Without these, records would be deleted that Kafka kept.
 const KEEPING: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 
+const OF_AUTHORIZER: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
 /// Of a topic, or as a broker's default for all topics.
 const CONFLUENT_TIERING: &str = "confluent.tier.enable";
 
@@ -98,7 +99,7 @@ fn key(kind: ResourceKind, name: &str) -> Option<&'static ConfigKey> {
 fn is_read_at_start(name: &str) -> bool {
     is_fixed_security_key(name)
         || ["listeners", "listener.security.protocol.map"].contains(&name)
-        || ["allow.everyone.if.no.acl.found", "super.users"].contains(&name)
+        || OF_AUTHORIZER.contains(&name)
         || name.ends_with("principal.builder.class")
 }
 
@@ -111,6 +112,17 @@ pub(super) fn can_replace(name: &str, given: &str, stored: &str) -> bool {
         "super.users" => given.split(';').all(is_stored),
         _ => given.trim() == stored.trim(),
     }
+}
+
+/// What a person must do if the configuration has no value that [`can_replace`] the stored one.
+pub(super) fn demand_for(name: &str) -> String {
+    let advice = match OF_AUTHORIZER.contains(&name) {
+        true => "Kafka may have ignored the stored value. So set the one that it has really used, or a stricter one",
+        false => "Set the same value there",
+    };
+    format!(
+        "kafka-configs has set {name}, which Ottla takes only from its configuration. {advice}. If you do not want it, remove it in Kafka with --delete-config"
+    )
 }
 
 /// For values that only older Kafkas accept.
@@ -149,6 +161,7 @@ mod tests {
             ("listeners", "", "PLAINTEXT://:9092", false),
         ] {
             assert_eq!(can_replace(name, given, stored), fits, "{name}={given}");
+            assert_eq!(demand_for(name).contains("the same value"), name == "listeners");
         }
     }
 
