@@ -11,6 +11,7 @@ use crate::cluster::metadata::change::MIN_IN_SYNC;
 use crate::cluster::metadata::image::{Configs, MetadataImage};
 use crate::cluster::metadata::record::{ConfigResource, Record, ResourceKind};
 use crate::cluster::metadata::{leftover_settings, once_compacted};
+use crate::config::disk_full;
 use crate::types::topic_name::validate_topic_name;
 
 /// Kafka's maximum length of a value, in UTF-16 units.
@@ -98,13 +99,22 @@ pub fn legacy_alter(
             .filter(|(key, value)| must_write(resource, current.get(*key), value.as_ref()))
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
-        let removed: Vec<Arc<str>> = current.keys().filter(|key| !wanted.contains_key(*key)).cloned().collect();
+        let removed: Vec<Arc<str>> = current
+            .iter()
+            .filter(|(key, value)| !wanted.contains_key(*key) && !outlasts_legacy_alter(key, value))
+            .map(|(key, _)| key.clone())
+            .collect();
         validate(image, rules, resource, &values, &removed)?;
         check_exists(image, rules, resource)?;
         let mut all = records(resource, values);
         all.extend(records(resource, removed.into_iter().map(|key| (key, None)).collect()));
         Ok(all)
     })
+}
+
+/// Tools for Kafka do not know this key, and may not send it back. Without it, a full disk could delete records.
+fn outlasts_legacy_alter(key: &str, value: &str) -> bool {
+    key == disk_full::POLICY && value.trim() == "refuse"
 }
 
 /// Sets the default `min.insync.replicas` of all brokers, unless it is at least as high already.

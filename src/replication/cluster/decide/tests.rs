@@ -414,6 +414,27 @@ fn the_old_way_of_altering_removes_what_is_not_named() {
 }
 
 #[test]
+fn the_old_way_of_altering_lets_no_full_disk_delete_unasked() {
+    const POLICY: &str = "ottla.disk.full.policy";
+    let mut world = World::with_brokers(&[1]);
+    world.create(topic("a", 1));
+
+    for resource in [ConfigResource::topic("a"), ConfigResource::all_brokers(), ConfigResource::broker(1)] {
+        let mut policy_after = |key: &str, value: &str| {
+            let wanted = [(key.into(), Some(value.into()))].into();
+            let decision = configs::legacy_alter(&world.image, &AnyConfig, &[(resource.clone(), wanted)], false);
+            assert_eq!(world.take(decision)[0].1, Ok(()));
+            world.image.configs(&resource).unwrap().get(POLICY).cloned()
+        };
+
+        assert_eq!(policy_after(POLICY, "refuse").as_deref(), Some("refuse"));
+        assert_eq!(policy_after("flush.ms", "7").as_deref(), Some("refuse"));
+        assert_eq!(policy_after(POLICY, "delete").as_deref(), Some("delete"));
+        assert_eq!(policy_after("flush.ms", "7"), None);
+    }
+}
+
+#[test]
 fn features_move_only_where_every_broker_can_follow() {
     let mut world = World::with_brokers(&[1]);
     world.take(Decision {
