@@ -162,7 +162,7 @@ def test_salvage_tells_two_histories_apart(folder):
         for copy in Topic(site.node.bootstrap, "saved").messages():
             by_epoch.setdefault(int(dict(copy.headers())["ottla.original.leader.epoch"]), []).append(number_of(copy.value()))
         same([by_epoch[epoch] for epoch in sorted(by_epoch)], [list(range(100, 200)), list(range(9000, 9050))])
-        says(salvage(site, "--topic", "orders", "--all"), "50 offsets have two different records")
+        says(salvage(site, "--topic", "orders", "--all"), "50 offsets have two different records", "1 partitions have two histories")
 
 
 @Schedule(seconds=12)

@@ -128,6 +128,8 @@ struct Tally {
     records: u64,
     below_log_start: u64,
     compacted_away: u64,
+    /// Partitions that a restored or copied cluster has written to as well.
+    forked_partitions: usize,
     /// Offsets for which two different records are taken, unless `--all` asks for that.
     conflicts: u64,
     /// Objects and blocks that could not be read.
@@ -284,6 +286,7 @@ impl Job<'_> {
                 eprintln!("ottla: partition {index}: {loss}");
             }
             tally.losses += archived.losses.len();
+            tally.forked_partitions += usize::from(archived.has_two_histories);
         }
 
         target.map(Target::flush).transpose()?;
@@ -304,6 +307,12 @@ impl Tally {
             eprintln!(
                 "ottla: {} records are left out, because a later upload shows that compaction has removed them. --all takes them too, also those of deleted keys",
                 self.compacted_away
+            );
+        }
+        if self.forked_partitions > 0 {
+            eprintln!(
+                "ottla: {} partitions have two histories. There, records count although compaction has removed them, so deleted keys can come back",
+                self.forked_partitions
             );
         }
         if self.conflicts > 0 {
