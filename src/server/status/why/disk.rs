@@ -98,7 +98,7 @@ impl DiskWarning {
             }
             Some(Obstacle::EmptiedDirectory { log_dir }) => {
                 format!(
-                    "Nothing is deleted while {log_dir} has room. Nothing moves there, because somebody has emptied it"
+                    "Nothing is deleted while {log_dir} has room. Nothing moves there, because it is empty, and somebody has moved replicas away from it or from its broker"
                 )
             }
             Some(Obstacle::Leader { broker_id }) => {
