@@ -2,6 +2,7 @@
 //! before an unclean election. Each must fail when its old bug is put back.
 
 use super::*;
+use crate::cluster::PartitionState;
 use crate::cluster::decide::elections::elect_unclean;
 use crate::cluster::decide::log_ends::LogEnds;
 use crate::config::{BrokerConfig, Settings, TopicConfig, outdated_replica};
@@ -22,12 +23,20 @@ pub(super) fn replica(world: &World, id: BrokerId) -> Arc<Partition> {
     world.processes.lock()[&id].replicas.partition(world.topic_id, 0).expect("a replica")
 }
 
+pub(super) fn state(world: &World) -> PartitionState {
+    let image = world.newest_image().expect("metadata");
+    image.partition(&TopicIdPartition { topic_id: world.topic_id, partition: 0 }).expect("a partition").clone()
+}
+
+pub(super) fn is_eligible(state: &PartitionState, id: BrokerId) -> bool {
+    state.rare.as_ref().is_some_and(|rare| rare.eligible_leader_replicas.contains(&id))
+}
+
 /// The leader first.
 pub(super) fn roles(world: &World) -> [BrokerId; 3] {
-    let image = world.newest_image().expect("metadata");
-    let state = image.partition(&TopicIdPartition { topic_id: world.topic_id, partition: 0 }).expect("a partition");
+    let leader = state(world).leader;
     let mut ids = BROKERS;
-    ids.sort_by_key(|id| *id != state.leader);
+    ids.sort_by_key(|id| *id != leader);
     ids
 }
 

@@ -1,9 +1,11 @@
 //! A machine goes back to a snapshot with its memory: it has the same epochs, but a shorter log.
 
 use super::divergence::{
-    SETTLED, begin_batch, begin_write, check, check_all_have, compact_replica, replica, roles, write,
+    SETTLED, begin_batch, begin_write, check, check_all_have, compact_replica, is_eligible, replica, roles, state,
+    until, write,
 };
 use super::*;
+use crate::cluster::decide::losses::is_counted_on;
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{Decision, PartitionState};
 use crate::log::append::TransactionEnd;
@@ -173,6 +175,26 @@ fn a_follower_that_went_back_leaves_the_isr_until_it_has_caught_up() {
         sleep(SETTLED).await;
 
         assert_ne!(replica(world, leader).leadership().partition_epoch, partition_epoch, "it has stayed in the ISR");
+        check_all_have(world, "later", Some("acknowledged")).await;
+    });
+}
+
+#[test]
+fn an_eligible_replica_that_went_back_cannot_be_elected_until_it_has_caught_up() {
+    check(OldBug::EpochsProveEquality, "it has stayed", async |world| {
+        write_after_snapshot(world).await;
+        let [leader, follower, _] = roles(world);
+        break_connections(world, leader);
+        drop(begin_write(world, "other", Some("failed")));
+        // The quorum still reaches it.
+        let unreachable = world.processes.lock().remove(&leader).expect("a process");
+        until(|| is_eligible(&state(world), follower)).await;
+
+        replica(world, follower).log().truncate(SNAPSHOT_END).await.expect("truncated");
+        world.processes.lock().insert(leader, unreachable);
+        let has_left = timeout(SETTLED, until(|| !is_counted_on(&state(world), follower))).await.is_ok();
+
+        assert!(has_left, "it has stayed eligible: {:?}", state(world));
         check_all_have(world, "later", Some("acknowledged")).await;
     });
 }

@@ -1,7 +1,10 @@
 //! Unusual truncations: below the high watermark after several unclean elections, and of a log without leader epochs.
 
-use super::divergence::{SETTLED, begin_write, check, check_all_have, replica, roles, until, write};
+use super::divergence::{
+    SETTLED, begin_write, check, check_all_have, is_eligible, replica, roles, state, until, write,
+};
 use super::*;
+use crate::cluster::PartitionState;
 use crate::cluster::decide::brokers::fence;
 use crate::cluster::decide::elections::elect_unclean;
 use crate::cluster::decide::log_ends::LogEnds;
@@ -260,37 +263,75 @@ fn a_follower_without_epochs_is_mended_after_an_unclean_election() {
     assert_eq!(found, None);
 }
 
-/// A leader of 0.2.0 can send such a batch for a gap at the start of a compacted log.
+/// A leader of 0.2.0 can send such a batch for a gap at the start of a compacted log. Returns the follower, which
+/// truncates its whole log after the next election.
+async fn give_follower_wrong_epoch(world: &mut World) -> BrokerId {
+    write(world, "key", Some("newer")).await;
+    let [first_leader, ..] = roles(world);
+    world.stop(first_leader).await;
+    world.heal().await;
+
+    // The last of the replicas is elected last.
+    let before = state(world);
+    let follower = *before.replicas.iter().rfind(|one| **one != before.leader).expect("a follower");
+    let copy = replica(world, follower);
+    copy.log().truncate(0).await.expect("truncated");
+    let gap = empty_batch(0, 0, before.leader_epoch);
+    copy.append_replicated(&gap, before.leader_epoch).expect("queued").done().await.expect("written");
+
+    world.stop(follower).await;
+    world.start(follower).await;
+    until(|| state(world).isr.contains(&follower) && replica(world, follower).high_watermark() == 2).await;
+    follower
+}
+
+/// As this broker knows it.
+async fn state_at_truncation(process: Arc<Process>, id: TopicIdPartition) -> PartitionState {
+    let copy = || process.replicas.partition(id.topic_id, id.partition);
+    until(|| copy().is_some_and(|copy| copy.log().truncations() > 0)).await;
+    process.cluster.image().partition(&id).expect("a partition").clone()
+}
+
 #[test]
 fn a_follower_with_a_wrong_epoch_leaves_the_isr_before_it_truncates() {
     check(OldBug::TruncatedInIsr, "is in the ISR without its records", async |world| {
-        write(world, "key", Some("newer")).await;
-        let [first_leader, ..] = roles(world);
-        world.stop(first_leader).await;
-        world.heal().await;
+        let follower = give_follower_wrong_epoch(world).await;
+        let [leader, ..] = roles(world);
 
-        // The last of the replicas is elected last.
-        let id = TopicIdPartition { topic_id: world.topic_id, partition: 0 };
-        let state =
-            |world: &World| world.newest_image().expect("metadata").partition(&id).expect("a partition").clone();
-        let before = state(world);
-        let follower = *before.replicas.iter().rfind(|one| **one != before.leader).expect("a follower");
-        let copy = replica(world, follower);
-        copy.log().truncate(0).await.expect("truncated");
-        let gap = empty_batch(0, 0, before.leader_epoch);
-        copy.append_replicated(&gap, before.leader_epoch).expect("queued").done().await.expect("written");
-        world.stop(follower).await;
+        let process = Arc::clone(&world.processes.lock()[&follower]);
+        let truncation = state_at_truncation(process, replica(world, follower).id());
+        let (state, ()) = tokio::join!(truncation, world.stop(leader));
+        assert!(!state.isr.contains(&follower), "{follower} is in the ISR without its records");
+        check_all_have(world, "key", Some("newer")).await;
+    });
+}
+
+#[test]
+fn an_eligible_replica_with_a_wrong_epoch_is_eligible_no_more_when_it_truncates() {
+    check(OldBug::TruncatedInIsr, "is eligible without its records", async |world| {
+        let follower = give_follower_wrong_epoch(world).await;
+        let [leader, ..] = roles(world);
+        let other = BROKERS.into_iter().find(|id| ![leader, follower].contains(id)).expect("a third broker");
+        for id in [other, follower] {
+            world.stop(id).await;
+            world.quorum.up(id).await;
+            sleep(SETTLED).await;
+        }
+        // Only the leader knows after its restart what is committed.
+        replica(world, leader).store_high_watermark();
+        sleep(SETTLED).await;
+        world.stop(leader).await;
+        world.start(leader).await;
+        sleep(SETTLED).await;
+        assert!(is_eligible(&state(world), follower) && state(world).leader == leader);
+
+        world.quorum.down(follower).await;
         world.start(follower).await;
-        until(|| state(world).isr.contains(&follower) && replica(world, follower).high_watermark() == 2).await;
+        let process = Arc::clone(&world.processes.lock()[&follower]);
+        let state = state_at_truncation(process, replica(world, leader).id()).await;
+        assert!(!is_eligible(&state, follower), "{follower} is eligible without its records");
 
-        let copy = replica(world, follower);
-        let cluster = world.processes.lock()[&follower].cluster.clone();
-        let isr_at_truncation = async {
-            until(|| copy.log().truncations() > 0).await;
-            cluster.image().partition(&id).expect("a partition").isr.clone()
-        };
-        let (isr, ()) = tokio::join!(isr_at_truncation, world.stop(before.leader));
-        assert!(!isr.contains(&follower), "{follower} is in the ISR without its records");
+        world.quorum.down(other).await;
         check_all_have(world, "key", Some("newer")).await;
     });
 }

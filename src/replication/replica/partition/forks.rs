@@ -111,7 +111,8 @@ impl Partition {
             }
             None => "this replica has records without leader epochs, which its leader does not seem to have",
         };
-        self.check_may_truncate(offset)?;
+        // Any of these records may be committed.
+        self.check_may_truncate(offset, i64::MAX)?;
         let reopened = reopening::open_at_fork(leaders, self, leader_epoch, offset).await?;
         let _saved = truncated::save_acknowledged(self, offset).await?;
         let needs_refill = self.plan_refill(offset).await?;
@@ -122,9 +123,6 @@ impl Partition {
             self.queue_truncation(offset, &reopened, meets_stand_ins)
         };
         error!(topic = %self.topic, partition = self.id().partition, offset, "{cause}. This replica's records are now in truncated/ of its log directory");
-        if self.is_counted_on.load(Ordering::Acquire) {
-            self.pending_changes.lost.add(self.id());
-        }
 
         truncated.await?;
         if needs_refill {

@@ -400,14 +400,15 @@ impl Partition {
     }
 
     /// Committed records go only when no election counts on this replica any more, whatever the reason is. This tells the
-    /// quorum, and fails until the metadata show it.
-    pub(super) fn check_may_truncate(&self, cut: i64) -> Result<(), LogError> {
+    /// quorum, and fails until the metadata show it. After a restart, only the leader may know what is committed.
+    pub(super) fn check_may_truncate(&self, cut: i64, leaders_high_watermark: i64) -> Result<(), LogError> {
         #[cfg(any(test, feature = "testing"))]
         if crate::sim::old_bugs::OldBug::TruncatedInIsr.is_back() {
             return Ok(());
         }
 
-        let drops_committed = cut.max(self.log.start_offset()) < self.high_watermark().min(self.log.end_offset());
+        let committed_end = self.high_watermark().max(leaders_high_watermark).min(self.log.end_offset());
+        let drops_committed = cut.max(self.log.start_offset()) < committed_end;
         if drops_committed && self.is_counted_on.load(Ordering::Acquire) {
             self.pending_changes.lost.add(self.id());
             return Err(LogError::Truncating(self.id()));
@@ -436,7 +437,7 @@ impl Partition {
             cut = planned.cut;
             reopened = planned.reopened;
         }
-        self.check_may_truncate(cut)?;
+        self.check_may_truncate(cut, leader.high_watermark)?;
         let start_offset = leader.log_start_offset;
         let producers = match self.must_start_over(&leader, cut) {
             true => Some(deleted_batches::ask(leaders, self, leader_epoch, start_offset).await?),
