@@ -7,6 +7,7 @@
 mod archive;
 mod connections;
 mod deleted_values;
+mod lagging;
 mod newcomers;
 mod outdated;
 pub mod transaction_list;
@@ -18,7 +19,7 @@ pub(super) use newcomers::watch as watch_newcomers;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,12 +27,12 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
+use self::lagging::Undecided;
 use self::transaction_list::{aborted_in, open_in};
 use super::partition::{Damage, LeaderLog, Location, Outcome, Partition, ReplicaError};
 use super::replicator::Replicator;
 use super::rows;
 use crate::cluster::PartitionState;
-use crate::config::outdated_replica::OutdatedReplicaPolicy;
 use crate::log::LogError;
 use crate::log::compaction::purged_end_row;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch, Source};
@@ -201,6 +202,8 @@ struct Attempt<'a> {
     has_unclean_values: bool,
     /// Whether each replica that has answered lacks tombstones which are gone here.
     is_outdated: BTreeMap<BrokerId, bool>,
+    /// The replicas that lack the markers for some records of the current patch.
+    lagging: BTreeSet<BrokerId>,
 }
 
 impl<'a> Attempt<'a> {
@@ -229,6 +232,7 @@ impl<'a> Attempt<'a> {
             to_follow: Vec::new(),
             has_unclean_values: false,
             is_outdated: BTreeMap::new(),
+            lagging: BTreeSet::new(),
         })
     }
 
@@ -536,7 +540,9 @@ impl<'a> Attempt<'a> {
 
         let mut is_refilled = false;
         let mut answers = Vec::new();
-        for source in self.others.clone() {
+        let mut sources = VecDeque::from(self.others.clone());
+        self.lagging.clear();
+        while let Some(source) = sources.pop_front() {
             let is_followed = (lacks_tombstones && self.partition.damage().follows_replicas.contains(&source))
                 || (is_refill && source == self.state.leader);
             let lacks_offsets = match is_refill {
@@ -575,9 +581,15 @@ impl<'a> Attempt<'a> {
 
             let bytes_before = patch.added_bytes();
             let is_leader = self.follows_leader && source == self.state.leader;
+            let is_last_try = self.lagging.contains(&source);
+            let undecided = if is_last_try { self.last_resort(patch, &answers, is_followed) } else { Undecided::Wait };
             patch.replaces_compacted = is_refill && is_leader;
-            let answer = self.copy(source, patch).await?;
+            let answer = self.copy_unless_lagging(source, patch, undecided).await?;
             patch.replaces_compacted = false;
+            if self.lagging.contains(&source) && !is_last_try {
+                sources.push_back(source);
+                continue;
+            }
             is_refilled |= is_refill && is_leader && answer == Answer::Whole;
 
             let has_added = lacks_tombstones && patch.added_bytes() > bytes_before;
@@ -640,7 +652,12 @@ impl<'a> Attempt<'a> {
     }
 
     /// Adds what one replica has to the patch.
-    async fn copy(&mut self, source: BrokerId, patch: &mut Patch) -> Result<Answer, ReplicaError> {
+    async fn copy(
+        &mut self,
+        source: BrokerId,
+        patch: &mut Patch,
+        undecided: Undecided,
+    ) -> Result<Answer, ReplicaError> {
         patch.source = self.kind_of(source);
         let (mut at, mut answer) = (patch.offsets.start, Answer::Whole);
         // A compacted batch may lack records without lacking offsets.
@@ -669,14 +686,13 @@ impl<'a> Attempt<'a> {
                 Some(_) => return Ok(Answer::Silent),
             }
             patch.source_committed_end = if self.partition.was_rewound_after(0) { 0 } else { data.high_watermark };
-            let policy = self.policy_for_undecided(source, patch);
-            patch.open_at_source = if policy == OutdatedReplicaPolicy::Copy { Vec::new() } else { open_in(&data) };
+            patch.open_at_source = if undecided == Undecided::Take { Vec::new() } else { open_in(&data) };
             let added = match patch.add(self.partition.log(), &records, &aborted_in(&data)) {
                 Err(LogError::Batch(_)) => return Ok(Answer::Silent),
                 added => added?,
             };
-            if added.has_undecided && policy == OutdatedReplicaPolicy::Wait {
-                self.report_undecided(source, patch);
+            if added.has_undecided && undecided == Undecided::Wait {
+                self.note_lagging(source, data.high_watermark, patch);
                 return Ok(Answer::Silent);
             }
             if added.differs && self.may_accept_later(patch, from)? {
@@ -756,6 +772,11 @@ impl<'a> Attempt<'a> {
             .with_fetch_offset(offset)
             .with_last_fetched_epoch(last_epoch)
             .with_partition_max_bytes(max_bytes);
-        self.connections.fetch(source, wanted).await
+
+        let data = self.connections.fetch(source, wanted).await;
+        if data.is_none() {
+            self.partition.forget_lagging_source(source);
+        }
+        data
     }
 }

@@ -278,11 +278,16 @@ async fn restore_beside_damage(world: &mut World, damaged_count: usize) {
     sleep(3 * SETTLED).await;
 }
 
-async fn set_outdated_replica_policy(world: &World, policy: &str) {
+/// The simulated brokers do not take this policy from the metadata.
+pub(super) fn compacted_with_policy(policy: &str) -> Arc<TopicConfig> {
     let defaults = BrokerConfig::new(Settings::default()).expect("a configuration");
     let overrides = BTreeMap::from([("cleanup.policy", "compact"), (outdated_replica::POLICY, policy)]);
+    TopicConfig::resolve(&defaults, &overrides).expect("valid overrides")
+}
+
+async fn set_outdated_replica_policy(world: &World, policy: &str) {
     for id in BROKERS {
-        replica(world, id).set_config(TopicConfig::resolve(&defaults, &overrides).expect("valid overrides"));
+        replica(world, id).set_config(compacted_with_policy(policy));
     }
     sleep(SETTLED).await;
 }

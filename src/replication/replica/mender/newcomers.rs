@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{ASKS_IF_STABLE, Answer, Attempt};
+use super::{ASKS_IF_STABLE, Answer, Attempt, Undecided};
 use crate::cluster::PartitionState;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, Patch};
@@ -135,7 +135,7 @@ impl Attempt<'_> {
             patch.offsets.end = patch.offsets.end.min(unread.end);
             patch.has_copied_holes_below = given_up.is_copied.then_some(unread.end);
             let before = patch.clone();
-            if self.copy(source, &mut patch).await? == Answer::Silent {
+            if self.copy(source, &mut patch, Undecided::Wait).await? == Answer::Silent {
                 return Ok(false);
             }
             let offsets = patch.offsets.clone();

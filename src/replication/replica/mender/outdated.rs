@@ -5,7 +5,7 @@
 use kafka_protocol::ResponseError;
 use tracing::{error, warn};
 
-use super::{Answer, Attempt};
+use super::{Answer, Attempt, Undecided};
 use crate::config::outdated_replica::OutdatedReplicaPolicy;
 use crate::log::patch::Patch;
 use crate::replica::partition::ReplicaError;
@@ -42,29 +42,6 @@ impl Attempt<'_> {
             && !self.partition.damage().follows_replicas.is_empty()
     }
 
-    /// For records whose transaction is open at the source, and may be aborted (`log/patch/outcomes.rs`). Usually the
-    /// source gets the marker soon.
-    pub(super) fn policy_for_undecided(&self, source: BrokerId, patch: &Patch) -> OutdatedReplicaPolicy {
-        if patch.takes_only_deletions {
-            // Nobody was asked, and an aborted tombstone would delete a key.
-            OutdatedReplicaPolicy::Ignore
-        } else if self.is_outdated.get(&source) == Some(&true) {
-            // It never gets the marker. A person decides about all its values at once.
-            OutdatedReplicaPolicy::Copy
-        } else if self.leads() {
-            // The damage of this log may keep the marker from it.
-            OutdatedReplicaPolicy::of(&self.partition.config())
-        } else {
-            OutdatedReplicaPolicy::Wait
-        }
-    }
-
-    pub(super) fn report_undecided(&self, source: BrokerId, patch: &Patch) {
-        if self.leads() && self.partition.note_declined() {
-            warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?patch.offsets, source, "a replica that lags has these records, but not the markers of their transactions, so they may be aborted. If it cannot catch up, set ottla.outdated.replica.policy for the topic: copy takes them, and ignore lets `ottla store repair` give them up");
-        }
-    }
-
     /// Copies only the tombstones and markers of an outdated replica. Returns false if it does not answer.
     pub(super) async fn copy_deletions(&mut self, source: BrokerId, patch: &mut Patch) -> Result<bool, ReplicaError> {
         patch.takes_only_deletions = true;
@@ -95,7 +72,7 @@ impl Attempt<'_> {
     /// Takes nothing. A replica that would add nothing needs no decision.
     async fn decline(&mut self, source: BrokerId, patch: &Patch) -> Result<Answer, ReplicaError> {
         let mut trial = patch.clone();
-        let answer = self.copy(source, &mut trial).await?;
+        let answer = self.copy(source, &mut trial, Undecided::Take).await?;
         if trial.added_bytes() == patch.added_bytes() {
             return Ok(answer);
         }
@@ -107,8 +84,11 @@ impl Attempt<'_> {
     }
 
     async fn copy_outdated(&mut self, source: BrokerId, patch: &mut Patch) -> Result<Answer, ReplicaError> {
+        // It never gets its markers. A person decides about all its values at once. But nobody is asked for its deletions,
+        // and an aborted tombstone would delete a key.
+        let undecided = if patch.takes_only_deletions { Undecided::LeaveOut } else { Undecided::Take };
         let bytes_before = patch.added_bytes();
-        let answer = self.copy(source, patch).await?;
+        let answer = self.copy(source, patch, undecided).await?;
         if patch.added_bytes() > bytes_before {
             self.to_follow.push(source);
             warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?patch.offsets, source, "only an outdated replica has these records. Deleted keys or aborted records may come back with them");

@@ -5,8 +5,10 @@
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use tokio::time::Instant;
 use tracing::{error, warn};
 
 use super::lost_commits::LostCommits;
@@ -85,6 +87,8 @@ pub struct Damage {
     wants_lost: bool,
     /// Whether the log has said that an outdated replica needs a decision.
     has_declined: bool,
+    /// The replicas for whose transaction markers this leader waits: the high watermark of each, and since when it has that.
+    pub lagging_sources: BTreeMap<BrokerId, (i64, Instant)>,
     has_mender: bool,
 }
 
@@ -570,6 +574,22 @@ impl Partition {
         self.change_damage(|damage| !std::mem::replace(&mut damage.has_declined, true))
     }
 
+    /// Returns whether that is news.
+    pub(in crate::replica) fn note_lagging_source(&self, source: BrokerId, high_watermark: i64) -> bool {
+        self.change_damage(|damage| {
+            let known = damage.lagging_sources.get(&source).map(|(known, _)| *known);
+            if known != Some(high_watermark) {
+                damage.lagging_sources.insert(source, (high_watermark, Instant::now()));
+            }
+            known.is_none()
+        })
+    }
+
+    /// It does not answer. When it is back, it needs time to catch up.
+    pub(in crate::replica) fn forget_lagging_source(&self, source: BrokerId) {
+        self.change_damage(|damage| damage.lagging_sources.remove(&source));
+    }
+
     /// The mender has searched the log up to its end, which was at `end_offset`.
     pub(in crate::replica) fn note_checked(&self, end_offset: i64) {
         self.change_damage(|damage| {
@@ -578,7 +598,10 @@ impl Partition {
             damage.follows_archive &= damage.gap().is_some();
             if damage.gap().is_none() {
                 damage.follows_replicas.clear();
-                damage.has_declined &= !damage.lost.is_empty();
+                if damage.lost.is_empty() {
+                    damage.has_declined = false;
+                    damage.lagging_sources.clear();
+                }
             }
         });
     }

@@ -189,8 +189,9 @@ async fn go_back_while_giving_values(seed: u64) {
     history.heal_and_check().await;
 }
 
-/// The new copy has never seen the aborted records, and the replica that lags has not seen their marker.
-async fn mend_copy_from_lagging_replica(seed: u64) {
+/// The new copy has never seen the aborted records, and the replica that lags has not seen their marker. Returns the
+/// leader, the copy and the one that lags, which is stopped.
+async fn copy_while_one_lags(seed: u64) -> (History, [BrokerId; 3]) {
     let mut history = History::new(seed).await;
     set_policy(&history.world, "compact").await;
     let [leader, copy, lagging] = divergence::roles(&history.world);
@@ -207,13 +208,19 @@ async fn mend_copy_from_lagging_replica(seed: u64) {
     history.world.machines.lock().get_mut(&copy).expect("a machine").empty(&mut Random::new(seed));
     history.world.start(copy).await;
     sleep(divergence::SETTLED).await;
+    (history, [leader, copy, lagging])
+}
 
+async fn mend_copy_from_lagging_replica(seed: u64) {
+    let (mut history, [leader, copy, lagging]) = copy_while_one_lags(seed).await;
     history.world.quorum.cut(lagging, leader);
     history.world.start(lagging).await;
     sleep(divergence::SETTLED).await;
     history.spoil_first_runs(copy, 1);
-    values(&divergence::replica(&history.world, copy), i64::MAX);
+    let damaged = divergence::replica(&history.world, copy);
+    values(&damaged, i64::MAX);
     sleep(divergence::SETTLED).await;
+    assert_eq!(damaged.gap(), None, "it waits for the replica that lags, although its leader is intact");
     history.heal_and_check().await;
 }
 
@@ -233,6 +240,40 @@ fn no_aborted_tombstone_comes_from_a_source_that_goes_back() {
 #[test]
 fn no_aborted_record_comes_from_a_source_that_lacks_the_marker() {
     check_open_transactions(mend_copy_from_lagging_replica);
+}
+
+/// The copy leads, and its damage keeps the markers from the replica that lags. The third one is away, or returns empty.
+async fn awaits_stuck_source(policy: &str, third_returns: bool) -> bool {
+    let (mut history, [third, copy, lagging]) = copy_while_one_lags(0).await;
+    history.world.stop(third).await;
+    history.world.quorum.up(third).await;
+
+    let leader = divergence::replica(&history.world, copy);
+    leader.set_config(divergence::compacted_with_policy(policy));
+    history.spoil_first_runs(copy, usize::MAX);
+    values(&leader, i64::MAX);
+    history.world.start(lagging).await;
+    if third_returns {
+        history.world.machines.lock().get_mut(&third).expect("a machine").empty(&mut Random::new(0));
+        history.world.start(third).await;
+    }
+
+    let waits = || !leader.damage().awaited.is_empty();
+    sleep(2 * divergence::SETTLED).await;
+    assert!(waits(), "the source had no time to catch up");
+    sleep(4 * divergence::SETTLED).await;
+    assert_eq!(leader.leadership().leader, copy);
+    waits()
+}
+
+#[test]
+fn a_person_decides_about_a_source_that_cannot_get_its_markers_once_no_other_replica_can_help() {
+    for (policy, third_returns, waits) in
+        [("wait", true, true), ("ignore", true, false), ("copy", true, false), ("copy", false, true)]
+    {
+        let run = async { assert_eq!(awaits_stuck_source(policy, third_returns).await, waits) };
+        assert_eq!(archives::finding_in(0, run), None, "{policy}, {third_returns}");
+    }
 }
 
 /// The outdated replicas would offer deleted values for the gaps of compaction, and the leader would wait for a decision.
