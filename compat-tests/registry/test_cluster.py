@@ -172,7 +172,8 @@ def test_a_deletion_that_survives_its_leader_is_not_repeated() -> None:
         # A second attempt would find the subject deleted, or delete what was registered since.
         status, answer = deletion.result()
         assert status == 500 and "may still take effect" in answer["message"], answer
-        assert Retrying(cluster.nodes[1].port).get("/subjects") == ["b"]
+        # Until the election, the node answers what it knows.
+        eventually("the next leader has the deletion", lambda: Retrying(cluster.nodes[1].port).get("/subjects") == ["b"], 30)
 
 
 def test_a_schema_is_not_known_while_its_deletion_waits_for_a_replica() -> None:
