@@ -298,6 +298,7 @@ async fn an_abort_marker_whose_row_is_missing_too_hides_its_records_again() {
     let ((damaged, committed), (intact, _)) = (with_transactions(), with_transactions());
     let [aborted] = damaged.log.aborted_between(0, i64::MAX).expect("rows")[..] else { panic!("one is aborted") };
     damaged.log.store_rows(vec![removed(aborted.last_offset)]).expect("stored");
+    settle(damaged.store.as_ref());
     damaged.store.break_run(aborted.last_offset);
     assert_eq!(damaged.log.aborted_between(0, i64::MAX), Ok(Vec::new()));
 
