@@ -9,8 +9,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use super::{FAILED, REFUSED, file_owner};
+use crate::cluster::quorum::storage as quorum_storage;
 use crate::config::directory_notes::DirectoryNotes;
-use crate::config::meta_properties::{self, LAST_RUN};
+use crate::config::meta_properties::{self, LAST_RUN, QUORUM};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, kafka_folder};
 use crate::log::repair::{remove_damaged, unplaced_batches};
 use crate::log::saved_runs::SavedLogs;
@@ -35,7 +36,7 @@ pub(super) enum Store {
 
 #[derive(Subcommand, Debug)]
 pub(super) enum StoreCommand {
-    /// Read every record and compare it with its checksum. The exit code is 1 if something is damaged or lost.
+    /// Read all records and metadata, and compare them with their checksums. The exit code is 1 if something is damaged or lost.
     Check(Folders),
     /// Show damaged records and remove them after a confirmation. All other records stay.
     Repair {
@@ -113,13 +114,14 @@ impl StoreCommand {
 
     /// Runs the command for each folder. Calls `configured` only if no folder was given.
     pub(super) fn run(&self, configured: impl FnOnce() -> Result<BrokerConfig, ConfigError>) -> ExitCode {
-        let paths = match self.folders().paths.is_empty() {
-            false => self.folders().paths.iter().map(|path| kafka_folder::home_of(path)).collect(),
+        let (mut paths, metadata_dir) = match self.folders().paths.is_empty() {
+            false => (self.folders().paths.iter().map(|path| kafka_folder::home_of(path)).collect(), None),
             true => match configured() {
-                Ok(config) => self.configured(&config),
+                Ok(config) => (config.log_dirs(), self.separate_metadata_dir(&config)),
                 Err(error) => return super::refused(error),
             },
         };
+        paths.extend(metadata_dir.clone());
         if let Err(why) = self.follow_owner(&paths) {
             return super::refused(why);
         }
@@ -136,7 +138,7 @@ impl StoreCommand {
         let count = if matches!(self, Self::Backup { .. }) { 1 } else { paths.len() };
         for path in paths.iter().take(count) {
             let result = match self {
-                Self::Check(_) => keeping_manifest(path, || Ok(check_backup_files(path).max(check(path)?))),
+                Self::Check(_) => keeping_manifest(path, || check(path, metadata_dir.as_ref() == Some(path))),
                 Self::Repair { options, .. } => lack_of(path).and_then(|lack| match lack {
                     Some(lack) => go_on_without(path, *options, &lack),
                     None => keeping_manifest(path, || repair(path, *options)),
@@ -163,12 +165,15 @@ impl StoreCommand {
         file_owner::follow(paths).or(Ok(()))
     }
 
-    fn configured(&self, config: &BrokerConfig) -> Vec<PathBuf> {
-        let (mut paths, metadata) = (config.log_dirs(), config.metadata_log_dir());
-        if matches!(self, Self::Backup { .. }) && !paths.contains(&metadata) {
-            paths.push(metadata);
-        }
-        paths
+    /// `metadata.log.dir`, if it is no log directory and this command needs it.
+    fn separate_metadata_dir(&self, config: &BrokerConfig) -> Option<PathBuf> {
+        let directory = config.metadata_log_dir();
+        let is_needed = match self {
+            Self::Backup { .. } => true,
+            Self::Check(_) => directory.join(QUORUM).may_be_there(),
+            Self::Repair { .. } | Self::Strays { .. } => false,
+        };
+        (is_needed && !config.log_dirs().contains(&directory)).then_some(directory)
     }
 }
 
@@ -325,7 +330,36 @@ fn report_lost_end(path: &Path, end_before: Option<u64>) -> bool {
     is_lost
 }
 
-fn check(path: &Path) -> Result<u8, String> {
+fn check(path: &Path, is_only_for_metadata: bool) -> Result<u8, String> {
+    let files_code = check_backup_files(path);
+    let has_metadata = path.join(QUORUM).may_be_there();
+    let has_only_metadata = has_metadata && (is_only_for_metadata || is_backup_without_records(path));
+
+    let records_code = if has_only_metadata { 0 } else { check_records(path)? };
+    let metadata_code = if has_metadata { check_metadata(path) } else { 0 };
+    Ok(files_code.max(records_code).max(metadata_code))
+}
+
+/// Whether it is the backup of a `metadata.log.dir` of its own. Only the list of its files proves that no records are lost.
+fn is_backup_without_records(path: &Path) -> bool {
+    let is_listed = backup_manifest::may_be_in(path) && DirectoryNotes::read(path).is_ok_and(|notes| notes.is_backup());
+    is_listed && !disk::was_opened(path) && !disk::has_records(path)
+}
+
+fn check_metadata(path: &Path) -> u8 {
+    let Err(error) = quorum_storage::check(&path.join(QUORUM)) else {
+        println!("{}: the metadata are intact", path.display());
+        return 0;
+    };
+
+    println!("{error}");
+    if DirectoryNotes::read(path).is_ok_and(|notes| notes.is_backup()) {
+        println!("{}: this backup cannot be restored alone. If it is a copy, copy it again", path.display());
+    }
+    FAILED
+}
+
+fn check_records(path: &Path) -> Result<u8, String> {
     let end_before = backup::acknowledged_end(path);
     let store = open(path, None)?;
     let has_lost_end = report_lost_end(path, end_before);

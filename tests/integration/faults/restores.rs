@@ -144,6 +144,55 @@ fn each_check_notices_that_the_copy_of_a_backup_lacks_its_metadata() {
 }
 
 #[test]
+fn a_check_notices_wrong_bytes_in_the_metadata_of_a_backup() {
+    let (site, broker) = Site::new();
+    assert!(site.store("backup monday one two"));
+    broker.kill();
+    assert!(site.store("check one") && site.store("check monday/one"));
+
+    let files = fs::read_dir(site.path("monday/one/quorum")).unwrap().map(|entry| entry.unwrap().file_name());
+    let names: Vec<_> = files.map(|name| name.into_string().unwrap()).collect();
+    for kind in [".sst", ".log", "MANIFEST", "CURRENT"] {
+        let name = names.iter().filter(|name| name.contains(kind)).max().unwrap();
+        site.copy("monday/one", "copy");
+        let file = site.path("copy/quorum").join(name);
+        let mut bytes = fs::read(&file).unwrap();
+        bytes[12] ^= 1;
+        fs::write(file, bytes).unwrap();
+
+        assert!(!site.store("check copy") && !site.store("check copy"), "{name}");
+    }
+}
+
+#[test]
+fn a_check_reads_a_metadata_directory_unless_its_node_runs() {
+    let site = Site(tempfile::tempdir().unwrap());
+    let broker = site.start(&[("metadata.log.dir", site.path("metadata").to_str().unwrap())]).unwrap();
+    fs::write(site.path("server.properties"), "log.dirs=one,two\nmetadata.log.dir=metadata\n").unwrap();
+    let check = || command(&["store", "check", "--config", "server.properties"]).current_dir(site.0.path()).output();
+    assert!(String::from_utf8_lossy(&check().unwrap().stdout).contains("a running node uses it"));
+    assert!(site.store("backup monday one two metadata"));
+    broker.kill();
+    assert!(check().unwrap().status.success() && site.store("check monday/metadata"));
+
+    fs::write(site.path("metadata/quorum/CURRENT"), "damaged").unwrap();
+    assert!(!check().unwrap().status.success());
+}
+
+#[test]
+fn a_log_directory_that_has_only_its_metadata_left_fails_the_check() {
+    let (site, broker) = Site::new();
+    broker.kill();
+    for name in ["records", "index"] {
+        fs::remove_dir_all(site.path("one").join(name)).unwrap();
+    }
+    for name in ["store.properties", "LOCK"] {
+        fs::remove_file(site.path("one").join(name)).unwrap();
+    }
+    assert!(!site.store("check one"));
+}
+
+#[test]
 fn a_backup_keeps_its_list_of_files_if_a_check_is_killed() {
     let (site, broker) = Site::new();
     assert!(site.store("backup monday one two"));

@@ -11,6 +11,7 @@
 //! 'w' + sequence (u64 BE)   the last write (`gaps.rs`)
 //! ```
 
+mod check;
 mod gaps;
 mod private;
 mod sync_mark;
@@ -33,6 +34,7 @@ use crate::store::stall::StallTimer;
 use crate::store::{PREALLOCATED_BYTES, tells_of_loss, tells_of_shortage};
 use crate::types::open_files::check_descriptors;
 use crate::types::path_ext::PathExt;
+pub use check::check;
 use torn::{Faults, Found};
 
 const ENTRY: u8 = b'e';
@@ -256,7 +258,7 @@ impl DiskQuorumStore {
         let cut = |faults| match torn::cut(path, faults).map_err(|error| failed(error.to_string()))? {
             Found::Nothing => Ok(false),
             Found::Damage { file, at } => Err(QuorumStoreError::DamagedLog { path: path.to_owned(), file, at }),
-            Found::Torn { file, bytes } => {
+            Found::Torn { file, bytes, .. } => {
                 let file = file.display();
                 tracing::warn!(%file, bytes, "the last write to the quorum's log was incomplete, so it is cut off; nobody was told that it had succeeded");
                 Ok(true)

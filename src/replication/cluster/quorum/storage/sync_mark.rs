@@ -39,13 +39,17 @@ pub struct Recoverable {
     pub gap_after: Option<u64>,
 }
 
-/// This changes no file, so people can still put a missing one back.
-pub fn recoverable(folder: &Path) -> Result<Recoverable, rocksdb::Error> {
+/// Leaves out the damaged writes of the logs.
+pub fn open_read_only(folder: &Path) -> Result<DB, rocksdb::Error> {
     let mut options = super::options();
     options.create_if_missing(false);
     options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
-    let db = DB::open_for_read_only(&options, folder, false)?;
+    DB::open_for_read_only(&options, folder, false)
+}
 
+/// This changes no file, so people can still put a missing one back.
+pub fn recoverable(folder: &Path) -> Result<Recoverable, rocksdb::Error> {
+    let db = open_read_only(folder)?;
     let ends = super::gaps::ends(&db)?;
     Ok(Recoverable { last: db.latest_sequence_number(), gap_after: ends.first().copied().filter(|_| ends.len() > 1) })
 }

@@ -35,8 +35,8 @@ const SYNC_NOTE: [u8; 2] = [3, 8];
 pub enum Found {
     /// Nothing wrong.
     Nothing,
-    /// The last write was incomplete. It has been cut off.
-    Torn { file: PathBuf, bytes: u64 },
+    /// The last write was incomplete.
+    Torn { file: PathBuf, at: u64, bytes: u64 },
     /// A record in the middle is damaged.
     Damage { file: PathBuf, at: u64 },
 }
@@ -52,6 +52,18 @@ pub enum Faults {
 
 /// Looks for a torn write at the end of RocksDB's newest log in `folder`, and cuts it off.
 pub fn cut(folder: &Path, faults: Faults) -> io::Result<Found> {
+    let found = find(folder, faults)?;
+    if let Found::Torn { file, at, .. } = &found {
+        let opened = OpenOptions::new().write(true).open(file)?;
+        opened.set_len(*at)?;
+        opened.sync_all()?;
+        File::open(folder)?.sync_all()?;
+    }
+    Ok(found)
+}
+
+/// Like [`cut`], but changes nothing.
+pub fn find(folder: &Path, faults: Faults) -> io::Result<Found> {
     let mut logs = Vec::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
@@ -82,12 +94,7 @@ pub fn cut(folder: &Path, faults: Faults) -> io::Result<Found> {
         };
     }
     let Some((file, tail)) = torn else { return Ok(Found::Nothing) };
-
-    let opened = OpenOptions::new().write(true).open(&file)?;
-    opened.set_len(tail.start as u64)?;
-    opened.sync_all()?;
-    File::open(folder)?.sync_all()?;
-    Ok(Found::Torn { file, bytes: tail.len() as u64 })
+    Ok(Found::Torn { file, at: tail.start as u64, bytes: tail.len() as u64 })
 }
 
 struct Fault {
