@@ -220,6 +220,26 @@ def test_a_deposed_leader_does_not_refuse_a_producer_that_has_gone_on_at_its_suc
         assert ask(old, "Produce", 9, request)["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == NOT_LEADER
 
 
+def reassignments(node: Node, topics: list[dict[str, Any]] | None = None, timeout_ms: int = 2000) -> tuple[int, list[str]]:
+    answer = ask(node, "ListPartitionReassignments", 0, {"TimeoutMs": timeout_ms, "Topics": topics})
+    return answer["ErrorCode"], [topic["Name"] for topic in answer["Topics"]]
+
+
+def test_a_broker_that_is_cut_off_does_not_say_that_no_partition_moves() -> None:
+    with led_by_node_2(SHORT_SESSIONS) as cluster:
+        _, old, new = cluster.nodes.values()
+        assert reassignments(old, timeout_ms=0) == (0, [])
+        depose(cluster)
+        create(new, "moving", "3", "--config", "min.insync.replicas=1")
+        # This cannot end, because node 2 cannot copy.
+        topics = [{"Name": "moving", "Partitions": [{"PartitionIndex": 0, "Replicas": [2]}]}]
+        assert ask(new, "AlterPartitionReassignments", 0, {"TimeoutMs": 20_000, "Topics": topics})["ErrorCode"] == 0
+
+        eventually("it is listed", lambda: reassignments(new) == (0, ["moving"]))
+        assert reassignments(old) == (REQUEST_TIMED_OUT, [])
+        assert reassignments(old, [{"Name": "records", "PartitionIndexes": [0]}]) == (0, []), "for `kafka-topics --describe`"
+
+
 def test_coordinators_answer_while_only_the_quorum_is_down() -> None:
     with led_by_node_2(SHORT_SESSIONS) as cluster:
         quorum, leader, follower = cluster.nodes.values()

@@ -1,5 +1,6 @@
 //! What the quorum's leader answers to brokers: registrations, heartbeats and their other requests. `../lifecycle.rs` asks.
 
+use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use kafka_protocol::error::ResponseError;
 use std::sync::Arc;
@@ -129,7 +130,9 @@ impl Voter {
                 decided.map(|_| BrokerAnswer::BrokersAdded)
             }
             BrokerRequest::CommittedOffset => {
-                self.publish_restore().await.map(|()| BrokerAnswer::CommittedOffset(self.image().offset()))
+                // A leader that is cut off may have a successor with newer metadata.
+                let confirmed = self.publish_restore().and_then(|()| self.confirm_leadership()).await;
+                confirmed.map(|()| BrokerAnswer::CommittedOffset(self.image().offset()))
             }
             BrokerRequest::Usage { id, usage } => {
                 self.observations.lock().note_usage(id, usage);

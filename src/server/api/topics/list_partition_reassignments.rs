@@ -8,17 +8,32 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 use crate::api::Broker;
 use crate::api::request::context::RequestContext;
+use crate::api::request::decision::{TIMEOUT, deadline, within};
 use crate::cluster::metadata::image::Topic;
 use crate::cluster::metadata::record::{PartitionState, Replicas};
+use crate::cluster::{ApiError, Cluster, ClusterError};
 
 pub async fn handle(
     broker: &Arc<Broker>,
     _: &RequestContext,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
+    // Kafka ignores the timeout, so some clients send 0.
+    let until = if request.timeout_ms > 0 { deadline(request.timeout_ms) } else { Instant::now() + TIMEOUT };
+    // Scripts wait for an empty list before they take a broker out, so it must not come from old metadata.
+    // `kafka-topics --describe` names its partitions, and works without a quorum.
+    if request.topics.is_none()
+        && let Err(ApiError { error, message }) = within(until, catch_up(&broker.cluster)).await
+    {
+        return ListPartitionReassignmentsResponse::default()
+            .with_error_code(error.code())
+            .with_error_message(message.map(StrBytes::from_string));
+    }
+
     let image = broker.cluster.image();
     let topics = match &request.topics {
         None => image.topics().filter_map(|topic| ongoing(topic, 0..topic.partition_count())).collect(),
@@ -28,6 +43,24 @@ pub async fn handle(
             .collect(),
     };
     ListPartitionReassignmentsResponse::default().with_error_message(None).with_topics(topics)
+}
+
+/// Returns when this node has all that the quorum has decided so far. Kafka forwards the request instead, which a leader
+/// of 0.2.0 would refuse.
+async fn catch_up(cluster: &Cluster) -> Result<(), ClusterError> {
+    if cluster.is_only_voter() {
+        return Ok(());
+    }
+    match cluster.committed_offset().await {
+        Ok(offset) => cluster.wait_published(offset).await,
+        Err(ClusterError::OldLeader { leader, .. }) => {
+            if !cluster.is_up_to_date().await {
+                return Err(ClusterError::NotLeader { leader: Some(leader) });
+            }
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(())
 }
 
 /// `None` if none of these partitions is being reassigned.
