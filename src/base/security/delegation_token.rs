@@ -104,7 +104,10 @@ impl TokenSecret {
             known.insert(place, credential.clone());
             credential
         });
-        ScramUser { credential, owner: Some(Arc::clone(&token.owner.name)), expires_at_ms: Some(token.expires_at_ms) }
+
+        // Ottla 0.2.0 stores the owner as the client has split it.
+        let owner = Principal::from_parts(&token.owner.kind, &token.owner.name);
+        ScramUser { credential, owner: Some(owner.name), expires_at_ms: Some(token.expires_at_ms) }
     }
 }
 
@@ -130,6 +133,14 @@ mod tests {
             latest_expiry_ms: 200,
             credentials: TokenSecret::new("secret").credentials(id),
         }
+    }
+
+    #[test]
+    fn a_stored_token_logs_in_as_the_owner_whose_right_was_checked() {
+        let owner = Principal { kind: "User:app-".into(), name: "admin".into() };
+        let stored = DelegationToken { owner, ..token("id", "alice") };
+        let user = TokenSecret::new("secret").scram_user(&stored, ScramHash::Sha256);
+        assert_eq!(user.owner.as_deref(), Some("app-:admin"));
     }
 
     /// Like `DelegationTokenManager.createHmac` of Apache Kafka 4.3.

@@ -34,6 +34,14 @@ impl Principal {
         Some(Self { kind: kind.into(), name: name.into() })
     }
 
+    /// For a type and a name from a client. ACLs match the whole text, so the type ends at its first colon, as there.
+    pub fn from_parts(kind: &str, name: &str) -> Self {
+        match kind.split_once(':') {
+            Some((kind, start)) => Self { kind: kind.into(), name: format!("{start}:{name}").into() },
+            None => Self { kind: kind.into(), name: name.into() },
+        }
+    }
+
     /// Whether this is the principal's text, as [`Self::parse`] reads it.
     pub fn is_written(&self, text: &str) -> bool {
         text.split_once(':') == Some((&self.kind, &self.name))

@@ -36,9 +36,7 @@ pub async fn create(
 ) -> CreateDelegationTokenResponse {
     let requester = requester(context);
     let owner = match (&request.owner_principal_type, &request.owner_principal_name) {
-        (kind, Some(name)) if !name.is_empty() => {
-            Principal { kind: kind.as_deref().unwrap_or_default().into(), name: name.as_str().into() }
-        }
+        (kind, Some(name)) if !name.is_empty() => Principal::from_parts(kind.as_deref().unwrap_or_default(), name),
         _ => Principal::clone(&requester),
     };
     let answer = |error: Option<ResponseError>, time_ms: i64| {
@@ -58,9 +56,12 @@ pub async fn create(
     };
     let access = Access::of(broker, context);
     let is_for_other = owner != *requester;
+    let may_create = |owner: &Principal| access.allows(Operation::CreateTokens, Resource::User(&owner.to_string()));
+    // A token logs in as the user of its owner's name, whatever the type.
+    let may_create_for_login = || *owner.kind == *USER || may_create(&Principal::user(Arc::clone(&owner.name)));
     let refused = if !may_ask(broker, context) {
         Some(ResponseError::DelegationTokenRequestNotAllowed)
-    } else if is_for_other && !access.allows(Operation::CreateTokens, Resource::User(&owner.to_string())) {
+    } else if is_for_other && !(may_create(&owner) && may_create_for_login()) {
         Some(ResponseError::DelegationTokenAuthorizationFailed)
     } else if request.renewers.iter().any(|renewer| renewer.principal_type.as_str() != USER) {
         Some(ResponseError::InvalidPrincipalType)
