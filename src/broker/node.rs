@@ -389,6 +389,9 @@ impl Node {
             logins: channels.logins.clone(),
             key_stores: channels.clone(),
         }));
+        if config.has_authorizer() {
+            channels.watch_denials(&broker.cluster);
+        }
         // Other nodes may log in with tokens before this one is ready.
         let mut providers = Tasks::default();
         providers.spawn(channel_security::watch_providers(channels.logins.values().cloned().collect()));

@@ -36,7 +36,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, ServerConfig, StreamOwned};
 use std::net::TcpStream;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use store::OwnKeys;
 use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -66,7 +66,11 @@ pub struct ServerTls {
     current: ArcSwap<Current>,
     /// Tells open connections that `current` has changed.
     reloads: watch::Sender<()>,
+    is_denied: OnceLock<IsDenied>,
 }
+
+/// Whether an ACL denies something to exactly this principal.
+type IsDenied = Box<dyn Fn(&Principal) -> bool + Send + Sync>;
 
 struct Current {
     config: Arc<ServerConfig>,
@@ -82,7 +86,13 @@ impl ServerTls {
     /// # Errors
     /// A key or file that cannot be used. The message says what to do.
     pub fn new(keys: Lookup<'_>) -> Result<Self, TlsError> {
-        Ok(Self { current: ArcSwap::from_pointee(Current::new(Inputs::read(keys))?), reloads: watch::Sender::new(()) })
+        let current = ArcSwap::from_pointee(Current::new(Inputs::read(keys))?);
+        Ok(Self { current, reloads: watch::Sender::new(()), is_denied: OnceLock::new() })
+    }
+
+    /// Lets [`Self::principal`] refuse a client that would escape a denial, because its name was garbled when that was stored.
+    pub fn watch_denials(&self, is_denied: impl Fn(&Principal) -> bool + Send + Sync + 'static) {
+        let _ = self.is_denied.set(Box::new(is_denied));
     }
 
     /// Whether a client without a certificate is refused.
@@ -127,16 +137,26 @@ impl ServerTls {
     /// The client's name by `ssl.principal.mapping.rules`. A client without a certificate is anonymous.
     ///
     /// # Errors
-    /// [`TlsError::ClientCertificate`] if no rule fits, or the certificate has expired. Such a client may not log in.
+    /// [`TlsError::ClientCertificate`] if no rule fits, if the certificate has expired, or by [`Self::watch_denials`]. Such a client may not log in.
     pub fn principal(&self, peer_certificates: Option<&[CertificateDer<'_>]>) -> Result<Principal, TlsError> {
         let Some(certificate) = valid(peer_certificates)? else {
             return Ok(Principal::anonymous().as_ref().clone());
         };
-        let name = name::rfc2253(&certificate.tbs_certificate.subject);
-        self.current.load().rules.apply(&name).map(Principal::user).ok_or_else(|| {
+        let subject = &certificate.tbs_certificate.subject;
+        let principal_of = |name: &str| self.current.load().rules.apply(name).map(Principal::user);
+        let name = name::rfc2253(subject);
+        let principal = principal_of(&name).ok_or_else(|| {
             let problem = format!("is for {name:?}, and no rule of ssl.principal.mapping.rules fits that name");
             TlsError::ClientCertificate(problem)
-        })
+        })?;
+
+        let garbled = principal_of(&name::garbled_rfc2253(subject)).filter(|garbled| *garbled != principal);
+        match garbled.filter(|garbled| self.is_denied.get().is_some_and(|is_denied| is_denied(garbled))) {
+            Some(garbled) => Err(TlsError::ClientCertificate(format!(
+                "is for {principal}, which older versions read as {garbled}, and an ACL denies something to that name. Add the ACL for the first name if it is meant, and remove the old one"
+            ))),
+            None => Ok(principal),
+        }
     }
 }
 

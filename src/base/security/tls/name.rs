@@ -1,7 +1,7 @@
 //! Writes a distinguished name like Java's `X500Principal.getName`, because ACLs and `super.users` compare that text.
 
 use std::fmt::Write as _;
-use x509_parser::asn1_rs::{Any, Tag, ToDer};
+use x509_parser::asn1_rs::{Any, Class, Tag, ToDer};
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 /// The attributes that RFC 2253 has a short name for.
@@ -17,8 +17,20 @@ const KEYWORDS: &[(&str, &str)] = &[
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
+/// Reads the value of an attribute. `None` if it is no text.
+type Decode = fn(&Any<'_>) -> Option<String>;
+
 /// The last part of the name comes first: `CN=alice,OU=sales,O=Example`.
 pub fn rfc2253(name: &X509Name<'_>) -> String {
+    write_name(name, text)
+}
+
+/// The name in Ottla 0.2.0 and older Javas, which take every kind of text for UTF-8. Different subjects can share it.
+pub fn garbled_rfc2253(name: &X509Name<'_>) -> String {
+    write_name(name, garbled_text)
+}
+
+fn write_name(name: &X509Name<'_>, decode: Decode) -> String {
     let mut out = String::new();
     let mut parts: Vec<_> = name.iter_rdn().collect();
     parts.reverse();
@@ -29,18 +41,18 @@ pub fn rfc2253(name: &X509Name<'_>) -> String {
                 (_, 0) => out.push(','),
                 _ => out.push('+'),
             }
-            write_attribute(&mut out, attribute);
+            write_attribute(&mut out, attribute, decode);
         }
     }
     out
 }
 
-fn write_attribute(out: &mut String, attribute: &AttributeTypeAndValue<'_>) {
+fn write_attribute(out: &mut String, attribute: &AttributeTypeAndValue<'_>, decode: Decode) {
     let oid = attribute.attr_type().to_id_string();
     let keyword = KEYWORDS.iter().find(|(id, _)| *id == oid).map(|(_, keyword)| *keyword);
     out.push_str(keyword.unwrap_or(&oid));
     out.push('=');
-    match (keyword, text(attribute.attr_value())) {
+    match (keyword, decode(attribute.attr_value())) {
         (Some(_), Some(text)) => write_escaped(out, &text),
         _ => {
             out.push('#');
@@ -52,8 +64,25 @@ fn write_attribute(out: &mut String, attribute: &AttributeTypeAndValue<'_>) {
     }
 }
 
-/// `None` for a value that is no text.
+/// Invalid text counts as none, so that no two values get the same name.
 fn text(value: &Any<'_>) -> Option<String> {
+    if value.class() != Class::Universal {
+        return None;
+    }
+    match value.tag() {
+        Tag::Utf8String => String::from_utf8(value.data.to_vec()).ok(),
+        Tag::PrintableString | Tag::Ia5String | Tag::GeneralString | Tag::T61String => {
+            Some(value.data.iter().copied().map(char::from).collect())
+        }
+        Tag::BmpString => {
+            let (units, []) = value.data.as_chunks() else { return None };
+            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).collect::<Result<_, _>>().ok()
+        }
+        _ => None,
+    }
+}
+
+fn garbled_text(value: &Any<'_>) -> Option<String> {
     match value.tag() {
         Tag::Utf8String
         | Tag::PrintableString
@@ -95,6 +124,20 @@ mod tests {
         assert_eq!(certificates.len(), expected.len());
         for (der, expected) in certificates.iter().zip(expected) {
             assert_eq!(rfc2253(certificate::parse(der).unwrap().subject()), expected);
+        }
+    }
+
+    #[test]
+    fn no_other_kind_of_text_spells_a_user() {
+        for (der, expected) in [
+            (&b"\x1e\x04node"[..], Some("\u{6e6f}\u{6465}")),
+            (b"\x1e\x03\0an", None),
+            (b"\x1c\x04node", None),
+            (b"\x8c\x04node", None),
+            (b"\x0c\x02n\xff", None),
+        ] {
+            let (_, value) = <Any<'_> as x509_parser::asn1_rs::FromDer<'_>>::from_der(der).unwrap();
+            assert_eq!(text(&value).as_deref(), expected, "{der:?}");
         }
     }
 
