@@ -48,6 +48,7 @@ struct Key {
     kty: String,
     #[serde(rename = "use")]
     purpose: Option<String>,
+    key_ops: Option<Vec<String>>,
     alg: Option<String>,
     crv: Option<String>,
     n: Option<String>,
@@ -124,6 +125,7 @@ impl Keys {
             .iter()
             .filter(|key| id.is_none() || key.kid.as_deref() == id)
             .filter(|key| key.purpose.as_deref().is_none_or(|purpose| purpose == "sig"))
+            .filter(|key| key.key_ops.as_ref().is_none_or(|ops| ops.iter().any(|op| op == "verify" || op == "sign")))
             .filter(|key| key.alg.as_deref().is_none_or(|alg| alg == algorithm))
             .peekable();
         if fitting.peek().is_none() {

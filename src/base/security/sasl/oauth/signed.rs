@@ -85,7 +85,10 @@ impl SignedTokens {
 
     /// For a token whose signature is right.
     fn check_claims(&self, token: &Token<'_>, now_ms: i64) -> Result<Bearer, String> {
-        let user = token.text(&self.user_claim).map(str::trim).filter(|user| !user.is_empty());
+        // Java keeps other spaces, so a name with one is another user.
+        let is_trimmed = |c: char| c.is_ascii() && c.is_whitespace();
+        let user =
+            token.text(&self.user_claim).map(|user| user.trim_matches(is_trimmed)).filter(|user| !user.is_empty());
         let user = user.ok_or_else(|| format!("the token has no claim {}", self.user_claim))?;
         // In whole seconds, as in Kafka.
         let expires_at_ms = token.time_ms("exp")?.ok_or("the token has no claim exp")? / 1000 * 1000;

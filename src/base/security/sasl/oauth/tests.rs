@@ -52,8 +52,8 @@ impl Provider {
         json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": id, "x": part(1..33), "y": part(33..65)}]})
     }
 
-    fn sign(&self, header: &Value, claims: &Value) -> String {
-        let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
+    fn sign(&self, header: &Value, claims: &dyn ToString) -> String {
+        let part = |json: &dyn ToString| URL_SAFE_NO_PAD.encode(json.to_string());
         let signed = format!("{}.{}", part(header), part(claims));
         let signature = self.key.sign(&SystemRandom::new(), signed.as_bytes()).unwrap();
         format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
@@ -144,6 +144,7 @@ fn each_claim_is_checked() {
     ] {
         assert_eq!(login(&rules, &provider.token(&good)).unwrap().0, "alice", "{good}");
     }
+    assert_eq!(login(&rules, &provider.token(&json!({"sub": "alice\u{a0}"}))).unwrap().0, "alice\u{a0}");
     for (bad, part) in [
         (json!({"exp": null}), "no claim exp"),
         (json!({"iat": null}), "no claim iat"),
@@ -196,6 +197,22 @@ fn only_the_provider_can_sign() {
     assert!(why(&rules, &forged).contains("signature is wrong"));
     assert!(why(&rules, &format!("{signed}.")).contains("signature is wrong"));
     assert!(why(&rules, "abc").contains("no JSON Web Token"));
+
+    let twice = claims.to_string().replace('}', r#","sub":"admin"}"#);
+    assert!(why(&rules, &provider.sign(&json!({"alg": "ES256"}), &twice)).contains("no JSON Web Token"));
+}
+
+#[test]
+fn a_key_for_encryption_signs_nothing() {
+    let provider = Provider::new();
+    for (operation, is_accepted) in [("encrypt", false), ("verify", true)] {
+        let mut keys = provider.keys("1");
+        keys["keys"][0]["key_ops"] = json!([operation]);
+        std::fs::write(provider.file.path(), keys.to_string()).unwrap();
+
+        let rules = listener(&provider.url(), &[]).unwrap();
+        assert_eq!(login(&rules, &provider.token(&json!({}))).is_ok(), is_accepted, "{operation}");
+    }
 }
 
 #[test]

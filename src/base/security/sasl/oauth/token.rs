@@ -3,7 +3,9 @@
 use base64::Engine as _;
 use base64::alphabet::URL_SAFE;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use serde::de::{Deserializer as _, Error as _, MapAccess, Visitor};
 use serde_json::{Map, Value};
+use std::fmt;
 
 pub const BASE64: GeneralPurpose = GeneralPurpose::new(
     &URL_SAFE,
@@ -60,8 +62,29 @@ impl<'a> Token<'a> {
 }
 
 fn object(part: &str) -> Option<Map<String, Value>> {
-    match serde_json::from_slice(&BASE64.decode(part).ok()?) {
-        Ok(Value::Object(fields)) => Some(fields),
-        _ => None,
+    let json = BASE64.decode(part).ok()?;
+    let mut reader = serde_json::Deserializer::from_slice(&json);
+    let fields = reader.deserialize_map(UniqueFields).ok()?;
+    reader.end().ok().map(|()| fields)
+}
+
+/// Refuses a name that comes twice, as Kafka does. The provider may have meant the first value.
+struct UniqueFields;
+
+impl<'de> Visitor<'de> for UniqueFields {
+    type Value = Map<String, Value>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self::Value, A::Error> {
+        let mut fields = Map::new();
+        while let Some((name, value)) = entries.next_entry()? {
+            if fields.insert(name, value).is_some() {
+                return Err(A::Error::custom("a name comes twice"));
+            }
+        }
+        Ok(fields)
     }
 }
