@@ -29,6 +29,9 @@ pub const JAAS_FILE: &str = "java.security.auth.login.config";
 /// Kerberos' own configuration.
 pub const KRB5_CONF: &str = "java.security.krb5.conf";
 
+/// Counts instead of `default_realm` in that file.
+pub const KRB5_REALM: &str = "java.security.krb5.realm";
+
 /// The last value counts.
 pub fn property<'a>(options: &'a str, name: &str) -> Option<&'a str> {
     let values = options.split_whitespace().filter_map(|option| option.strip_prefix("-D")?.split_once('='));

@@ -113,7 +113,8 @@ impl LocalRules {
     /// Why the principal is no user.
     pub fn user(&self, principal: &Principal) -> Result<String, String> {
         // A slash inside a part would make one name look like another.
-        if principal.parts.len() > 2 || principal.parts.iter().any(|part| part.contains(['/', '@'])) {
+        let has_separator = principal.parts.iter().chain([&principal.realm]).any(|part| part.contains(['/', '@']));
+        if principal.parts.len() > 2 || has_separator {
             return Err(format!("{principal} has more than two parts, and Kafka takes no such name"));
         }
         for rule in &self.rules {

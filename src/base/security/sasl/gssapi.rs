@@ -15,7 +15,7 @@ pub(super) mod login;
 use super::jaas::{self, Entry, LoginModule};
 use super::server::Step;
 use super::{Lookup, Mechanism, SaslError, wrong};
-use crate::config::java_options::KRB5_CONF;
+use crate::config::java_options::{self, KRB5_CONF, KRB5_REALM};
 use crate::security::kerberos::{Acceptor, Context, LocalRules, Principal, Profile, RULES_KEY};
 use std::path::Path;
 use std::sync::Arc;
@@ -57,7 +57,9 @@ impl GssapiServer {
             ));
         }
         let rules = Mechanism::Gssapi.value(keys, RULES_KEY);
-        let realm = profile.default_realm().unwrap_or(&principal.realm);
+        let options = keys(java_options::ALL).unwrap_or_default();
+        let realm =
+            java_options::property(&options, KRB5_REALM).or(profile.default_realm()).unwrap_or(&principal.realm);
         let rules =
             LocalRules::parse(rules.as_deref().unwrap_or("DEFAULT"), realm).map_err(SaslError::Configuration)?;
         let acceptor = Acceptor::new(principal, Path::new(&*path), profile.clock_skew());

@@ -56,6 +56,14 @@ fn a_ticket_logs_in_with_the_short_name() {
 }
 
 #[test]
+fn the_realm_of_javas_option_counts_instead_of_the_one_in_the_file() {
+    let (rules, _folder) = listener(&[("KAFKA_OPTS", "-Djava.security.krb5.realm=OTHER.ORG")]);
+    assert!(matches!(log_in(&rules, &Kdc::default()), Step::Failed { .. }));
+    let other = Kdc { client: "bob@OTHER.ORG", ..Kdc::default() };
+    assert!(matches!(log_in(&rules, &other), Step::Done { user, .. } if &*user == "bob"));
+}
+
+#[test]
 fn a_wrong_configuration_is_explained() {
     let folder = tempfile::tempdir().unwrap();
     let keytab = keytab(folder.path());
