@@ -1,6 +1,7 @@
 //! What the configuration says about encryption and login: for each listener, and for this node's own connections to others.
 
 mod dynamic_keys;
+pub mod ignored_keys;
 mod renewal;
 
 pub use renewal::{end_start, follow, watch};
@@ -14,9 +15,11 @@ use thiserror::Error;
 
 use super::milliseconds;
 use crate::api::request::login;
+use crate::cluster::Cluster;
 use crate::config::key::FromValue;
 use crate::config::listener::Listener;
 use crate::config::{BrokerConfig, dynamic, java_options};
+use crate::security::acl::{Acl, Permission};
 use crate::security::dial::{Dialer, DialerError};
 use crate::security::sasl::{Mechanism, SaslError, ServerSasl, jaas};
 use crate::security::tls::{Moment, ServerTls, TlsError};
@@ -160,6 +163,17 @@ impl ChannelSecurity {
         let to_controllers = to_controllers.dialer()?;
         (channels.to_brokers, channels.to_controllers) = (to_brokers, to_controllers);
         Ok(channels)
+    }
+
+    /// See [`ServerTls::watch_denials`].
+    pub fn watch_denials(&self, cluster: &Arc<Cluster>) {
+        for tls in self.tls.values() {
+            let cluster = Arc::downgrade(cluster);
+            tls.watch_denials(move |principal| {
+                let denies = |acl: &Acl| acl.permission == Permission::Deny && acl.principal == *principal;
+                cluster.upgrade().is_none_or(|cluster| cluster.image().acls().iter().any(denies))
+            });
+        }
     }
 
     /// The first certificate, for HTTPS.

@@ -6,7 +6,7 @@ use rustix::fs::{Access, access};
 use std::io;
 use std::path::Path;
 
-use super::channel_security::ChannelSecurity;
+use super::channel_security::{ChannelSecurity, ignored_keys};
 use super::{NodeError, backups, bootstrap, bucket, endpoints, logging};
 use crate::config::kafka_folder::{KafkaIdentity, configured, is_home};
 use crate::config::meta_properties::{self, MetaError};
@@ -31,6 +31,7 @@ pub(super) async fn failures(config: &BrokerConfig, broker_runs: bool) -> Vec<No
         declared_topics(config).map_err(NodeError::from),
         directories(config),
         listeners(config, broker_runs),
+        ignored_keys::check(config).map_err(NodeError::from),
     ];
     let mut failures: Vec<NodeError> = steps.into_iter().filter_map(Result::err).collect();
     failures.extend(http_ports(config, broker_runs).await.err());

@@ -1,0 +1,75 @@
+//! Keys for logins that Kafka ignores, and that Ottla has read since 0.2.0. A leftover one must not admit clients after a swap.
+
+use crate::config::BrokerConfig;
+use crate::config::listener::Listener;
+use crate::security::sasl::{Mechanism, SaslError};
+
+use super::ChannelSecurityError;
+
+const KERBEROS_RULES: &str = "sasl.kerberos.principal.to.local.rules";
+
+/// For the first start on Kafka's records.
+///
+/// # Errors
+/// The first key that only Ottla would use.
+pub fn check(config: &BrokerConfig) -> Result<(), ChannelSecurityError> {
+    let listeners = config.listeners.broker.iter().chain(&config.listeners.controller);
+    for Listener { name, .. } in listeners.filter(|listener| listener.protocol.has_login()) {
+        if let Some(why) = without_listener(config, name).or_else(|| rules_with_mechanism(config, name)) {
+            return Err(ChannelSecurityError::Sasl { listener: name.clone(), source: SaslError::Configuration(why) });
+        }
+    }
+    Ok(())
+}
+
+/// Kafka reads `MECHANISM.KEY` only behind a listener's name.
+fn without_listener(config: &BrokerConfig, listener: &str) -> Option<String> {
+    let is_of_mechanism = |key: &&str| {
+        let (mechanism, rest) = key.split_once('.').unwrap_or_default();
+        Mechanism::parse(&mechanism.to_uppercase()).is_ok()
+            && (rest.starts_with("sasl.") || rest.starts_with("connections."))
+    };
+    let mut keys = config.static_settings().entries().map(|(key, ..)| key).filter(is_of_mechanism);
+    let key = keys.find(|key| config.own_text_of_listener(listener, key).is_none())?;
+
+    let listener = listener.to_lowercase();
+    Some(format!(
+        "Kafka has ignored {key}, and Ottla would use it. Remove it, or name it listener.name.{listener}.{key}"
+    ))
+}
+
+fn rules_with_mechanism(config: &BrokerConfig, listener: &str) -> Option<String> {
+    let ignored = config.own_text_of_listener(listener, &format!("gssapi.{KERBEROS_RULES}"))?;
+    let used = config.text_of_listener(listener, KERBEROS_RULES).unwrap_or("DEFAULT");
+
+    let prefix = format!("listener.name.{}", listener.to_lowercase());
+    (ignored.trim() != used.trim()).then(|| {
+        format!("Kafka has ignored {prefix}.gssapi.{KERBEROS_RULES}, and Ottla would use it. Remove it, or name it {prefix}.{KERBEROS_RULES}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::fixtures::broker;
+
+    fn is_refused(more: &[(&str, &str)]) -> bool {
+        let listeners = [("listeners", "PLAINTEXT://:1,SASL_PLAINTEXT://:2")];
+        check(&broker(&[&listeners, more].concat()).unwrap()).is_err()
+    }
+
+    #[test]
+    fn a_key_of_a_mechanism_needs_its_listener() {
+        let leftover = ("plain.sasl.jaas.config", "old");
+        let own = ("listener.name.sasl_plaintext.plain.sasl.jaas.config", "new");
+        assert!(is_refused(&[leftover]) && is_refused(&[("scram-sha-256.connections.max.reauth.ms", "0")]));
+        assert!(!is_refused(&[own]) && !is_refused(&[leftover, own]));
+    }
+
+    #[test]
+    fn rules_for_kerberos_count_only_without_the_mechanism() {
+        let ignored = ("listener.name.sasl_plaintext.gssapi.sasl.kerberos.principal.to.local.rules", "RULE:[1:$1]");
+        assert!(is_refused(&[ignored]));
+        assert!(!is_refused(&[ignored, (KERBEROS_RULES, "RULE:[1:$1]")]));
+    }
+}
