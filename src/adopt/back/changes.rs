@@ -26,6 +26,12 @@ fn quoted(text: impl ToString) -> String {
     format!("'{}'", text.to_string().replace('\'', r"'\''"))
 }
 
+/// Quotes only what a shell would read. A listener's name in a key can be any text.
+pub(super) fn word(text: &str) -> String {
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || ".,-_".contains(c));
+    if is_plain { text.to_owned() } else { quoted(text) }
+}
+
 /// `kafka-topics --delete` and `--alter` take a regular expression. `orders.eu` would match `orders-eu` too.
 fn only_topic(name: &str) -> String {
     if name.contains('.') { quoted(name.replace('.', r"\.")) } else { name.to_owned() }
@@ -73,8 +79,10 @@ fn settings(old: &Metadata, new: &Metadata) -> Vec<Change> {
 
         for key in changed(old.configs.get(resource).unwrap_or(&none), new.configs.get(resource).unwrap_or(&none)) {
             let action = match setting(new, resource, key) {
-                None => format!("--delete-config {key}"),
-                Some(_) if key_of(key).is_some_and(ConfigKey::is_sensitive) => format!("--add-config {key}=SECRET"),
+                None => format!("--delete-config {}", word(key)),
+                Some(_) if key_of(key).is_some_and(ConfigKey::is_sensitive) => {
+                    format!("--add-config {}=SECRET", word(key))
+                }
                 Some(value) if value.contains(',') => format!("--add-config {}", quoted(format!("{key}=[{value}]"))),
                 Some(value) => format!("--add-config {}", quoted(format!("{key}={value}"))),
             };
@@ -200,6 +208,17 @@ mod tests {
         };
         let topics = topics.iter().map(|(name, count)| ((*name).to_owned(), topic(*count))).collect();
         Metadata { topics, ..Metadata::default() }
+    }
+
+    #[test]
+    fn a_shell_runs_no_part_of_a_key() {
+        let mut new = with_topics(&[]);
+        let key = "listener.name.$(id).ssl.key.password";
+        new.configs.insert(ConfigResource::all_brokers(), [(key.into(), "secret".into())].into());
+
+        for changes in [between(&with_topics(&[]), &new), between(&new, &with_topics(&[]))] {
+            assert!(changes[0].command.contains(&format!("'{key}'")), "{}", changes[0].command);
+        }
     }
 
     #[test]

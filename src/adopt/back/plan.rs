@@ -167,7 +167,7 @@ impl Plan {
             let at = if uses_zookeeper { "--zookeeper HOST:PORT" } else { "--bootstrap-server BROKER" };
             format!(
                 "`kafka-configs {at} --alter --entity-type brokers --entity-name {node_id} --delete-config {}` (or with --entity-default)",
-                keys.join(",")
+                changes::word(&keys.join(","))
             )
         };
         if !changed.is_empty() {
