@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::records::Compression;
 
 use crate::broker::{Embedded, Process};
-use crate::client::{Client, FETCH, PRODUCE, decode, encode, fetch_request, produce_request, text, topic_name};
+use crate::client::{Client, FETCH, PRODUCE, batch, decode, encode, fetch_request, produce_request, text, topic_name};
 use crate::eventually;
 
 const ID: &str = "shop";
@@ -170,6 +170,34 @@ fn records_outside_a_transaction_are_refused() {
     assert_eq!(refused, ResponseError::TransactionAbortable.code());
     assert_eq!(producer.try_end(&mut client, true).0, INVALID_TXN_STATE);
     assert_eq!(committed(&mut client, "topic"), [""; 0]);
+}
+
+#[test]
+fn a_foreign_batch_with_its_producer_id_does_not_fence_a_transaction() {
+    let folder = tempfile::tempdir().unwrap();
+    let (one, two) = (folder.path().join("one"), folder.path().join("two"));
+    // With one log directory, no coordinator asks the partitions.
+    let both = format!("{},{}", one.display(), two.display());
+    let broker = Process::start(&one, &[("log.dirs", &both)]);
+    let mut client = broker.client();
+    for topic in ["topic", "used", "foreign"] {
+        client.create_topic(topic, 1, &[]);
+    }
+    let mut producer = Producer::start(&mut client, true);
+    assert_eq!(producer.send(&mut client, "used", "earlier"), 0);
+    producer.end(&mut client, true);
+    assert_eq!(committed(&mut client, "used"), ["earlier"]);
+    assert_eq!(producer.send(&mut client, "topic", "open"), 0);
+
+    let forged = || batch((producer.id, 1000, 0), &["forged"]);
+    assert_eq!(client.produce("foreign", 0, forged()).error_code, 0);
+    assert_eq!(client.produce("used", 0, forged()).error_code, INVALID_TXN_STATE);
+    broker.kill();
+
+    let broker = Process::start(&one, &[("log.dirs", &both)]);
+    let mut client = broker.client();
+    eventually("the commit", || (producer.try_end(&mut client, true).0 == 0).then_some(()));
+    assert_eq!(committed(&mut client, "topic"), ["open"]);
 }
 
 #[test]

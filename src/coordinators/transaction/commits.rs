@@ -57,6 +57,10 @@ impl Commits {
         }
     }
 
+    pub(super) fn has_producer(&self, producer_id: i64) -> bool {
+        self.0.iter().any(|alike| alike.producer_id == producer_id)
+    }
+
     /// Whether the records that were written with this id and epoch are committed, if that is known.
     pub(super) fn is_committed(&self, producer: Producer) -> Option<bool> {
         let found =

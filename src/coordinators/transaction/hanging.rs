@@ -188,7 +188,8 @@ impl Open {
             return commits.map_or(Verdict::InDoubt, Verdict::of);
         }
 
-        if self.may_lack_marker || !shard.losses.rule_out_decision() {
+        // A producer id that has used up its epochs was here, so another shard's repair says nothing about it.
+        if self.may_lack_marker || !shard.losses.rule_out_decision() || shard.has_ended_some_of(self.producer_id) {
             return Verdict::InDoubt;
         }
         if shard.losses.are_new() { Verdict::Undecided } else { Verdict::Unknown }
@@ -451,7 +452,7 @@ impl TransactionCoordinator {
 
 #[cfg(test)]
 mod tests {
-    use super::super::state::Begun;
+    use super::super::state::{Begun, EPOCH_PER_TRANSACTION, End};
     use super::super::tests::World;
     use super::*;
 
@@ -494,6 +495,29 @@ mod tests {
 
         world.load_again().await;
         assert_eq!(verdicts(&world).await[0], Verdict::InDoubt, "another shard's repair must not abort it");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_producer_id_that_has_used_up_its_epochs_is_not_unknown() {
+        let mut world = World::new().await;
+        let mut producer = Producer { id: 7, epoch: 0 };
+        let begun =
+            world.runtime.decide(0, |shard, effects| shard.begin(&"shop".into(), None, 60_000, Some(7), effects));
+        begun.await.unwrap();
+
+        while producer.id == 7 {
+            let end = End { producer, commit: false, version: EPOCH_PER_TRANSACTION };
+            let ended =
+                world.runtime.decide(0, move |shard, effects| shard.end(&"shop".into(), &end, Some(8), effects));
+            producer = ended.await.unwrap();
+            let ending = world.endings.recv().await.unwrap();
+            let completed = world.runtime.decide(0, move |shard, effects| {
+                shard.completed(&ending.id, ending.number, Arc::default(), effects);
+                Ok::<_, ResponseError>(())
+            });
+            completed.await.unwrap();
+        }
+        assert_eq!(verdicts(&world).await, [Verdict::InDoubt; 2], "another shard's repair must not abort it");
     }
 
     #[test]

@@ -206,6 +206,11 @@ impl TransactionShard {
         known.sessions.are_committed(producer, self.losses.gap_end)
     }
 
+    /// Whether a transaction of this producer id has ended here, as far as the outcomes are remembered.
+    pub(super) fn has_ended_some_of(&self, producer_id: i64) -> bool {
+        self.known.values().any(|known| known.commits.has_producer(producer_id))
+    }
+
     /// Whether each decision that was ever in the log has all its markers.
     pub(super) fn is_settled(&self) -> bool {
         !self.losses.may_hide_decision() && self.all().all(|(_, known)| !matches!(known.phase, Phase::Prepared(_)))

@@ -65,9 +65,16 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    fn of(log: &PartitionLog, producer_id: i64, entry: &ProducerEntry) -> Result<Self, LogError> {
+    /// `None` if only batches outside transactions have this id. Any writer can give them any id and epoch.
+    fn of(log: &PartitionLog, producer_id: i64, entry: &ProducerEntry) -> Result<Option<Self>, LogError> {
         let last_marker = log.last_marker(producer_id)?;
-        Ok(Self { producer_id, producer_epoch: entry.producer_epoch, open: begin_of(log, entry)?, last_marker })
+        // The log lets no such batch raise the epoch of these entries.
+        let is_transactional = entry.coordinator_epoch >= 0 || entry.current_txn_first_offset.is_some();
+        let proven_epoch = is_transactional.then_some(entry.producer_epoch);
+        let Some(producer_epoch) = proven_epoch.or(last_marker.map(|marker| marker.producer_epoch)) else {
+            return Ok(None);
+        };
+        Ok(Some(Self { producer_id, producer_epoch, open: begin_of(log, entry)?, last_marker }))
     }
 }
 
@@ -145,8 +152,8 @@ impl TraceRequest {
 
             let producers = partition.log().producers().ok()?;
             let wanted = producers.iter().filter(|(producer_id, _)| self.producer_ids.contains(producer_id));
-            let traces = wanted.map(|(producer_id, entry)| Trace::of(partition.log(), *producer_id, entry).ok());
-            let traces = traces.collect::<Option<Vec<Trace>>>()?;
+            let traces = wanted.map(|(producer_id, entry)| Trace::of(partition.log(), *producer_id, entry));
+            let traces = traces.filter_map(Result::transpose).collect::<Result<Vec<Trace>, _>>().ok()?;
             expired_until_ms = expired_until_ms.max(partition.log().expired_until_ms().ok()?);
             Some((*id, traces))
         };
@@ -166,6 +173,13 @@ pub fn is_inherited(partition: &Partition, producer_id: i64) -> bool {
     log.epoch_at(last_offset).ok().flatten() < Some(partition.leadership().leader_epoch)
 }
 
+/// Whether the marker is for a later transaction than the one whose records have `open_epoch`.
+fn skips_epoch(marker: &EndMarker, open_epoch: i16) -> bool {
+    // That fences a producer after a repair. A commit with the highest epoch is only the last one of its producer id.
+    let is_fence = marker.producer_epoch == i16::MAX && !marker.committed;
+    !is_fence && (0..marker.producer_epoch.saturating_sub(1)).contains(&open_epoch)
+}
+
 /// Returns where the transaction begins that the marker will end.
 fn check_marker(partition: &Partition, marker: &EndMarker, seen: Option<Seen>) -> Result<Option<Position>, LogError> {
     let log = partition.log();
@@ -174,11 +188,8 @@ fn check_marker(partition: &Partition, marker: &EndMarker, seen: Option<Seen>) -
     let Some(first_offset) = entry.current_txn_first_offset else { return Ok(None) };
     let begin = begin_of(log, &entry)?;
 
-    // The highest epoch fences a producer after a repair.
-    let skips_epoch = marker.producer_epoch < i16::MAX
-        && (0..marker.producer_epoch.saturating_sub(1)).contains(&entry.producer_epoch);
     let has_ended = seen.zip(begin).is_some_and(|(seen, begin)| seen.has_ended(begin));
-    let is_earlier = (skips_epoch || has_ended) && is_inherited(partition, producer_id);
+    let is_earlier = (skips_epoch(marker, entry.producer_epoch) || has_ended) && is_inherited(partition, producer_id);
 
     let is_later = match seen.filter(|seen| seen.all_since_epoch.is_some()) {
         Some(seen) => {
@@ -257,5 +268,18 @@ impl Markers {
         let traces = task::spawn_blocking(move || request.read(&replicas)).await;
         let traces = traces.map_err(|_| ApiError::bare(ResponseError::BrokerNotAvailable))?;
         Ok(Traces { is_committed, ..traces })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_commit_of_a_producer_id_does_not_commit_the_transaction_before() {
+        let commit = EndMarker { producer_id: 7, producer_epoch: i16::MAX, coordinator_epoch: 0, committed: true };
+        assert!(!skips_epoch(&commit, i16::MAX - 1));
+        assert!(skips_epoch(&commit, i16::MAX - 2));
+        assert!(!skips_epoch(&EndMarker { committed: false, ..commit }, 5), "a fence aborts any epoch");
     }
 }

@@ -108,7 +108,9 @@ pub enum ProducerError {
     NewEpochMustStartAtZero { producer_id: i64, epoch: i16, got: i32 },
     #[error("record of producer {producer_id} was not part of an ongoing transaction")]
     NotInTransaction { producer_id: i64 },
-    #[error("record of producer {producer_id} does not belong to its open transaction")]
+    #[error(
+        "record of producer {producer_id} is outside a transaction, but that id belongs to a transactional producer"
+    )]
     InTransaction { producer_id: i64 },
     #[error(
         "the marker of the transaction that producer {producer_id} began at offset {first_offset} may be lost, so that transaction cannot go on"
@@ -285,7 +287,8 @@ impl Producers {
         let Some(entry) = self.entries.get(&producer_id) else { return Ok(()) };
         let current = entry.producer_epoch;
         // With version 2, a marker has a newer epoch than the records before it. An equal one belongs to an older transaction.
-        let is_older = entry.current_txn_first_offset.is_some();
+        // But no epoch follows the highest.
+        let is_older = entry.current_txn_first_offset.is_some() && current < i16::MAX;
         #[cfg(any(test, feature = "testing"))]
         let is_older = (is_older || OldBug::RefusedRepetitions.is_back()) && !OldBug::LateEnds.is_back();
         if got < current || (end.version_2 && got == current && is_older) {
@@ -358,7 +361,9 @@ impl Producers {
         self.check_transactional(batch, guard, origin)?;
         if origin == AppendOrigin::Client {
             entry.check_sequence(batch).map_err(|error| self.explain_gap(error))?;
-            if !batch.is_transactional && entry.current_txn_first_offset.is_some() {
+            // Only its coordinator raises the epoch of a transactional producer, and trusts the epochs in the partitions.
+            let raises_epoch = entry.coordinator_epoch >= 0 && batch.producer_epoch > entry.producer_epoch;
+            if !batch.is_transactional && (entry.current_txn_first_offset.is_some() || raises_epoch) {
                 return Err(ProducerError::InTransaction { producer_id });
             }
         }

@@ -56,6 +56,13 @@ fn with_transactions() -> Fixture {
     leader
 }
 
+#[test]
+fn a_transaction_with_the_highest_epoch_can_end() {
+    let Fixture { log, .. } = fixture();
+    produce(&log, 7, i16::MAX, 0);
+    assert_eq!(end(&log, 7, i16::MAX, true), 2);
+}
+
 const ABORTED: AbortedTransaction =
     AbortedTransaction { producer_id: 7, first_offset: 0, last_offset: 6, last_stable_offset: 2 };
 
