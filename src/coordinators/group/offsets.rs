@@ -276,6 +276,12 @@ impl Offsets {
         self.of_gone(|topic, topic_id| ids.get(topic).is_some_and(|ids| topic_id.is_nil() || ids.contains(topic_id)))
     }
 
+    /// Those that [`Self::of_topics`] has left for the sake of a transaction.
+    pub fn of_deleted_ids(&self, image: &MetadataImage) -> Vec<OffsetKey> {
+        // With an older format, a topic that this image does not know yet would count as deleted.
+        self.of_gone(|_, topic_id| image.verifies_drops() && image.was_deleted(topic_id))
+    }
+
     /// The offsets of all topics that were deleted, or made again, since the commit. Metadata from a backup can lack a
     /// topic that returns with a newer backup.
     pub fn of_missing_topics(&self, image: &MetadataImage) -> Vec<OffsetKey> {
@@ -320,6 +326,16 @@ impl Offsets {
         keys.extend(gone.map(|(key, _)| key.clone()));
         keys.sort();
         keys.dedup();
+
+        // A tombstone removes all offsets of its key, also those for a new topic with the same name. The old ones can
+        // wait if they have an id, because OffsetFetch does not give them to consumers of the new topic.
+        let must_stay = |key: &OffsetKey| {
+            let pending = self.pending.values().filter_map(|offsets| offsets.get(key));
+            let all = self.get(&key.group, &key.topic, key.partition).into_iter().chain(pending);
+            let ids: Vec<Uuid> = all.map(|entry| entry.value.topic_id).collect();
+            !ids.contains(&Uuid::nil()) && ids.iter().any(|id| !is_gone(&key.topic, id))
+        };
+        keys.retain(|key| !(self.has_pending(&key.group, &key.topic, key.partition) && must_stay(key)));
         keys
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::cluster::metadata::apply::apply;
+use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION};
 use crate::cluster::metadata::record::{BrokerState, Record, Replicas};
 use crate::cluster::{ConfigResource, Delta, MetadataImage, PartitionState, ResourceKind};
 use crate::types::TopicIdPartition;
@@ -40,6 +41,11 @@ impl TestTopics {
             in_controlled_shutdown: false,
             log_dirs: Vec::new(),
         }))
+    }
+
+    /// Ends the upgrade, so that the metadata remember deleted topics.
+    pub fn finalise(&mut self) -> Delta {
+        self.change(Record::FeatureLevelChanged { name: FEATURE.into(), level: NEWEST_VERSION.into() })
     }
 
     fn change(&mut self, record: Record) -> Delta {

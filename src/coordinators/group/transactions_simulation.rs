@@ -179,6 +179,32 @@ async fn what_is_deleted_during_a_transaction_does_not_come_back() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_late_cleanup_of_a_deleted_topic_keeps_a_pending_offset_of_the_new_one() {
+    for (commits, expected) in [(true, 7), (false, -1)] {
+        let mut world = World::new(GroupConfig::default()).await;
+        world.coordinator.commit_offsets(commit_request(GROUP, "", -1, 500)).await.unwrap();
+        world.topics(|topics| topics.finalise());
+        world.topics(|topics| topics.delete("topic"));
+        world.topics(|topics| topics.create("topic", 6));
+        let topic_id = Uuid::from_u128(2);
+        let mut request = commit_request(GROUP, "", -1, 7);
+        request.topics[0].topic_id = topic_id;
+        commit(&world, request).await.unwrap();
+
+        world.coordinator.topics_deleted(vec![("topic".into(), TOPIC_ID)]).await;
+        world.fail_over().await;
+        end(&world, commits).await.unwrap();
+
+        let asked = vec![FetchTopic { name: "topic".into(), topic_id, partitions: vec![0] }];
+        let found = world.coordinator.fetch_offsets(GROUP, FetchRequest::from_outside(Some(asked), true)).await;
+        assert_eq!(found.unwrap()[0].partitions[0].offset, expected);
+
+        tokio::time::sleep(Duration::from_secs(3600)).await;
+        assert_eq!(read(&world, true).await, Ok(-1), "the old offset goes afterwards");
+    }
+}
+
 /// Nothing would ever end such an offset.
 #[tokio::test(start_paused = true)]
 async fn a_transactions_coordinator_is_asked_once() {

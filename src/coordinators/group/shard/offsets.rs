@@ -334,6 +334,10 @@ impl GroupShard {
 
     /// Removes expired offsets, and empty groups without offsets (KIP-211).
     pub(super) fn expire(&mut self, effects: &mut GroupEffects) {
+        let of_deleted_topics = self.offsets.of_deleted_ids(&self.environment.topics().image);
+        self.remove_offsets(of_deleted_topics, Split::Independent, effects);
+        effects.cut();
+
         let retention_ms = self.environment.config().offsets_retention_ms;
         let now_ms = self.environment.expiry_time_ms(effects.now_ms);
         let is_too_early = self.adopted_at_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < retention_ms);
