@@ -349,3 +349,20 @@ fn a_topic_limits_each_record_of_a_compressed_batch() {
     assert_eq!(code_of(lying_batch(TIME_MS, &records(991))), ResponseError::InvalidRecord.code());
     assert_eq!(code_of(batch_at(PLAIN, &records(991))), 0, "it is not compressed");
 }
+
+#[test]
+fn a_batch_that_does_not_decode_is_no_damage_for_a_search_by_time() {
+    let now_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    let broker = Embedded::start(&[("ottla.record.validation", "headers")]);
+    let mut client = broker.client();
+    client.create_topic("trusting", 1, &[]);
+
+    let mut batch = lying_batch(now_ms, &[(now_ms, Bytes::from_static(b"value"))]).to_vec();
+    batch[61..].fill(7);
+    let checksum = crc32c::crc32c(&batch[21..]);
+    batch[17..21].copy_from_slice(&checksum.to_be_bytes());
+    client.append("trusting", 0, batch.into());
+
+    let found = client.list_offset("trusting", 0, now_ms);
+    assert_eq!((found.error_code, found.offset), (0, 0));
+}

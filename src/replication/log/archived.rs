@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use super::LogError;
 use super::producers::ProducerEntry;
-use super::read::{MOST_PINNED, ReadRange, Records, SearchMemory, cut_piece, open};
+use super::read::{MOST_PINNED, ReadRange, Records, SearchMemory, cut_piece, search_batch};
 use super::transactions::AbortedTransaction;
 use crate::bucket::Bucket;
 use crate::bucket::cache::{Cold, Loaded, Source};
 use crate::bucket::segment::{Aborted, Footer, Segment};
 use crate::protocol::record_batch::Batches;
-use crate::protocol::records::{self, TimestampOffset};
+use crate::protocol::records::TimestampOffset;
 use crate::store::StoreError;
 
 /// Batches from the bucket. The aborted transactions come from the same footers, so both always fit together.
@@ -81,9 +81,8 @@ impl ArchivedLog {
                 let loaded = self.block_at(block.base_offset.max(from_offset)).await?;
                 for batch in Batches::new(&loaded.batches) {
                     let batch = batch?;
-                    let find = |most_bytes| records::first_at_or_after(&batch, timestamp_ms, from_offset, most_bytes);
                     if batch.header.max_timestamp_ms >= timestamp_ms
-                        && let Some(found) = open(&batch, memory.opened, find).await?
+                        && let Some(found) = search_batch(&batch, timestamp_ms, from_offset, memory).await?
                     {
                         return Ok(Some(found));
                     }

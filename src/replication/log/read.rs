@@ -4,7 +4,7 @@
 //! skip records below their offset.
 
 use bytes::Bytes;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -255,10 +255,11 @@ impl PartitionLog {
             }
         }
         if run.max_timestamp_ms >= 0 && best.is_none_or(|best| best.timestamp_ms < run.max_timestamp_ms) {
-            // A run in one of Kafka's segments may have the timestamp of a later one.
+            // That record is deleted, or the run is in one of Kafka's segments and has the timestamp of a later one.
             drop(paid);
-            let offsets = start_offset..self.end_offset();
-            return Ok(self.offset_for_timestamp(run.max_timestamp_ms, offsets, memory).await?.or(best));
+            let search =
+                |timestamp_ms| self.offset_for_timestamp(timestamp_ms, start_offset..self.end_offset(), memory);
+            return Ok(Box::pin(latest_within(0..=run.max_timestamp_ms, search)).await?.or(best));
         }
         Ok(best)
     }
@@ -272,8 +273,8 @@ impl PartitionLog {
         memory: &SearchMemory<'_>,
     ) -> Result<Option<TimestampOffset>, LogError> {
         let start_offset = start_offset.max(self.start_offset());
-        let find = |most_bytes| records::first_at_or_after(batch, timestamp_ms, start_offset, most_bytes);
-        open(batch, memory.opened, find).await.map_err(|e| self.damaged(batch.header.base_offset, &e))
+        let found = search_batch(batch, timestamp_ms, start_offset, memory).await;
+        found.map_err(|e| self.damaged(batch.header.base_offset, &e))
     }
 
     fn check_range(&self, range: &ReadRange) -> Result<(), LogError> {
@@ -335,6 +336,30 @@ fn request(local_id: LocalId, range: &ReadRange) -> ReadRequest {
     }
 }
 
+/// The first record with the largest timestamp in this range. `search` finds the first record at or after a time.
+///
+/// The range ends at the largest timestamp in an index, so one search is enough unless that record is deleted.
+pub async fn latest_within<Search: Future<Output = Result<Option<TimestampOffset>, LogError>>>(
+    timestamps_ms: RangeInclusive<i64>,
+    search: impl Fn(i64) -> Search,
+) -> Result<Option<TimestampOffset>, LogError> {
+    let (mut low_ms, mut high_ms) = timestamps_ms.into_inner();
+    let mut tried_ms = high_ms;
+    let mut latest = None;
+    while low_ms <= high_ms {
+        match search(tried_ms).await? {
+            Some(found) if found.timestamp_ms.max(tried_ms) >= high_ms => return Ok(Some(found)),
+            Some(found) => {
+                latest = Some(found);
+                low_ms = found.timestamp_ms.max(tried_ms) + 1;
+            }
+            None => high_ms = tried_ms.saturating_sub(1),
+        }
+        tried_ms = low_ms.midpoint(high_ms);
+    }
+    Ok(latest)
+}
+
 /// A truncation leaves dead batches in a run.
 fn live_batches<'a>(piece: &'a [u8], run: &RunInfo) -> impl Iterator<Item = Result<BatchView<'a>, BatchError>> {
     Batches::new(piece).take_while(|batch| !batch.as_ref().is_ok_and(|one| one.header.base_offset > run.last_offset))
@@ -362,6 +387,26 @@ async fn whole_run(
     };
     let (info, pieces) = runs.into_iter().next().map_or((*run, Vec::new()), |found| (found.info, found.pieces));
     Ok((info, pieces, paid))
+}
+
+/// The first record at or after `timestamp_ms` and `start_offset`.
+///
+/// With `ottla.record.validation=headers`, a producer can store a batch that does not decode. That is no damage, and no
+/// replica has a better one. Its header answers then, which skips no record.
+pub(super) async fn search_batch(
+    batch: &BatchView<'_>,
+    timestamp_ms: i64,
+    start_offset: i64,
+    memory: &SearchMemory<'_>,
+) -> Result<Option<TimestampOffset>, BatchError> {
+    let find = |most_bytes| records::first_at_or_after(batch, timestamp_ms, start_offset, most_bytes);
+    open(batch, memory.opened, find).await.or_else(|_| {
+        batch.check_crc()?;
+        let header = &batch.header;
+        let first =
+            TimestampOffset { timestamp_ms: header.max_timestamp_ms, offset: header.base_offset.max(start_offset) };
+        Ok((first.offset <= header.last_offset() && first.timestamp_ms >= timestamp_ms).then_some(first))
+    })
 }
 
 /// Calls `work` with the maximum number of bytes to decompress. Reserves this memory first: the usual amount, then the

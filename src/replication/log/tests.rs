@@ -254,6 +254,18 @@ async fn timestamps_are_found_to_the_record() {
 }
 
 #[tokio::test]
+async fn a_deleted_record_does_not_hide_the_largest_timestamp() {
+    let Fixture { log, .. } = fixture();
+    append(&log, &plain(&[100, 900, 200])).expect("appended");
+    append(&log, &plain(&[400, 500, 500, 300])).expect("appended");
+    assert_eq!(log.advance_start_offset(2, Reason::DeleteRecords).await, Ok(2));
+
+    let (runs, opened) = (Budget::new(1 << 20), Budget::new(1 << 20));
+    let largest = log.offset_of_max_timestamp(2, &SearchMemory { runs: &runs, opened: &opened }).await.expect("found");
+    assert_eq!(largest.map(|found| (found.offset, found.timestamp_ms)), Some((4, 500)));
+}
+
+#[tokio::test]
 async fn the_start_offset_moves_up_only_and_stays_after_a_restart() {
     let Fixture { store, log, .. } = fixture();
     append(&log, &plain(&[1, 2, 3, 4])).expect("appended");

@@ -24,7 +24,7 @@ use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::cluster::metadata::{purged_ends, rebuilt_numbers, uncopied_ends};
 use crate::log::LogError;
 use crate::log::archived::{Archived, ArchivedLog};
-use crate::log::read::{ReadRange, Records, SearchMemory};
+use crate::log::read::{ReadRange, Records, SearchMemory, latest_within};
 use crate::protocol::records::TimestampOffset;
 use crate::replica::archiving::Archiving;
 use crate::store::StoreError;
@@ -322,7 +322,8 @@ impl Partition {
         let local_ms = local.map_or(0, |local| local.timestamp_ms);
         let Some(archived) = self.archived_log(local_ms)? else { return Ok(local) };
         let max_ms = Box::pin(archived.max_timestamp_ms()).await?.max(local_ms);
-        Ok(Box::pin(archived.offset_for_timestamp(max_ms, memory)).await?.or(local))
+        let search = |timestamp_ms| archived.offset_for_timestamp(timestamp_ms, memory);
+        Ok(Box::pin(latest_within(local_ms.max(-1)..=max_ms, search)).await?.or(local))
     }
 }
 
