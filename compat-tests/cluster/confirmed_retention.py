@@ -44,6 +44,23 @@ def test_a_paused_broker_hears_of_a_longer_retention_before_it_deletes() -> None
         assert read(controller, "records", "kept") == RECORDS
 
 
+def test_a_running_compaction_stops_for_a_longer_lag() -> None:
+    rate = "log.cleaner.io.max.bytes.per.second"
+    with Cluster(voters=1, settings=QUICK) as cluster:
+        node = cluster.nodes[1]
+        tool("configs", "--alter", "--broker", "1", "--add-config", f"{rate}=1", node=node)
+        create(node, "records", "1", *EAGER, "--config=min.compaction.lag.ms=86400000")
+        write_one_key(node, "records")
+        tool("configs", "--alter", "--topic", "records", "--delete-config", "min.compaction.lag.ms", node=node)
+        # Nothing shows that the pass has begun.
+        time.sleep(2)
+        tool("configs", "--alter", "--topic", "records", "--add-config", "min.compaction.lag.ms=86400000", node=node)
+
+        tool("configs", "--alter", "--broker", "1", "--delete-config", rate, node=node)
+        until_cleaned(node, 1)
+        assert read(node, "records", "value") == RECORDS
+
+
 def faketime() -> tuple[str, ...]:
     """The beginning of a command that changes only the wall clock."""
     library = next(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)

@@ -22,6 +22,7 @@ use tracing::{debug, error, warn};
 
 use super::{Chosen, Partition, ReplicaManager};
 use crate::config::BrokerConfig;
+use crate::config::topic::TopicConfig;
 use crate::log::LogError;
 use crate::log::compaction::dirt::{Dirt, Rules};
 use crate::log::compaction::pass::{CompactionError, Order, compact};
@@ -132,10 +133,19 @@ struct Known {
 
 struct Due {
     partition: Arc<Partition>,
+    /// The settings by which it is due.
+    config: Arc<TopicConfig>,
     clean_end: i64,
     cleanable_end: i64,
     truncations: usize,
     priority: Priority,
+}
+
+/// Whether a pass that began under the settings `before` could remove what those of `now` keep.
+fn keeps_more(now: &TopicConfig, before: &TopicConfig) -> bool {
+    !now.cleanup_compact
+        || now.min_compaction_lag_ms > before.min_compaction_lag_ms
+        || now.delete_retention_ms > before.delete_retention_ms
 }
 
 /// The highest goes first, and earlier fields count more.
@@ -235,7 +245,8 @@ impl Work {
         let place = log.place();
         let health = place.store.health();
         let is_internal = topic_name::is_internal(partition.topic());
-        let mut rules = Rules::of(&partition.config(), matches!(health, Health::LowSpace { .. }));
+        let config = partition.config();
+        let mut rules = Rules::of(&config, matches!(health, Health::LowSpace { .. }));
         let most_head_bytes = if is_internal { INTERNAL_HEAD_BYTES } else { self.heads.bytes_in(place.store.path()) };
         rules.head_bytes = rules.head_bytes.min(most_head_bytes);
         rules.min_lag_ms = rules.min_lag_ms.saturating_add(self.parts.time.jumped_ms(rules.min_lag_ms));
@@ -279,7 +290,14 @@ impl Work {
             had_room_last_time: !known.lacked_room,
             ratio,
         };
-        Ok(is_due.then(|| Due { partition: Arc::clone(partition), clean_end, cleanable_end, truncations, priority }))
+        Ok(is_due.then(|| Due {
+            partition: Arc::clone(partition),
+            config,
+            clean_end,
+            cleanable_end,
+            truncations,
+            priority,
+        }))
     }
 
     async fn compact(&mut self, due: &Due) {
@@ -291,7 +309,7 @@ impl Work {
 
         // If the clocks differ, tombstones stay from the later time on, until the earlier one has passed their horizon.
         let own_ms = self.parts.clock.wall_ms();
-        let delete_retention_ms = partition.config().delete_retention_ms;
+        let delete_retention_ms = due.config.delete_retention_ms;
         let now_ms = self.parts.time.advanced_ms(delete_retention_ms).map_or(own_ms, |time_ms| time_ms.min(own_ms));
         let order = Order {
             clean_end: due.clean_end,
@@ -308,7 +326,7 @@ impl Work {
         // The topic may be changed or deleted during the compaction.
         let go_on = async |bytes| {
             self.pace.spend(bytes, || (self.parts.config)().log_cleaner_io_max_bytes_per_second).await;
-            partition.config().cleanup_compact && !partition.is_gone() && !partition.log().is_moving()
+            !keeps_more(&partition.config(), &due.config) && !partition.is_gone() && !partition.log().is_moving()
         };
         match compact(partition.log(), &order, &self.parts.open_memory, go_on).await {
             Ok(report) => {
