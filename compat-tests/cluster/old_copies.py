@@ -147,6 +147,38 @@ def test_the_source_of_a_move_does_not_stand_in_for_its_missing_target() -> None
         assert read(node, "records", "after") == RECORDS
 
 
+def test_a_move_that_has_left_no_note_is_noted_without_its_source() -> None:
+    with Cluster(voters=1, log_dirs=2) as cluster:
+        node = cluster.nodes[1]
+        first, source = log_dirs(node)
+        target = node.folder / "third"
+        node.settings["cordoned.log.dirs"] = f"{first},{target}"
+        start_with(node, first, source, target)
+        cluster.until_ready()
+        create(node, "records", "1")
+        write(node, "records", "before")
+        assert node.stop() == 0
+        saved = shutil.copytree(source, node.folder / "saved")
+        del node.settings["cordoned.log.dirs"]
+        cluster.restart(node)
+        move(node, [1], target)
+
+        # As if the node was killed when the copy had just begun to count.
+        assert node.stop() == 0
+        for name in ("records", "index"):
+            shutil.rmtree(source / name)
+            (saved / name).rename(source / name)
+        for note in node.folder.glob("*/history/newest-copies.json"):
+            note.unlink()
+        start_with(node, first, target)
+        cluster.until_ready()
+        write(node, "records", "after")
+
+        start_with(node, first, source)
+        assert node.process.wait(60) != 0
+        assert f"{source} has an outdated copy" in node.log
+
+
 def test_a_cancelled_replica_stays_while_the_only_other_one_is_damaged() -> None:
     with Cluster(voters=1, outside=2) as cluster:
         leader, arriving, absent = cluster.nodes.values()

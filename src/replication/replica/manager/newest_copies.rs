@@ -94,6 +94,15 @@ fn copies_in(stores: &[Arc<dyn RecordStore>]) -> Result<Copies<'_>, StoreError> 
     Ok(copies)
 }
 
+/// A stop in the last step of a move leaves no note, and the source may be in a log directory that is missing now.
+fn was_moved(copies: &[(&Arc<dyn RecordStore>, PartitionRow)]) -> Result<bool, StoreError> {
+    let Some((store, row)) = copies.first() else { return Ok(false) };
+    match Standing::read(&***store, row.local_id) {
+        Err(StoreError::UnknownPartition(_)) => Ok(false),
+        standing => Ok(standing?.moves() > 0),
+    }
+}
+
 impl Differences {
     /// For a broker that lacks the notes of its last run. A newer copy of each replica may have been created up to this
     /// offset of the metadata. Blocks.
@@ -169,12 +178,12 @@ impl NewestCopies {
             }));
         }
 
-        let mut copies = if stores.len() > 1 || !noted.is_empty() { copies_in(stores)? } else { Copies::new() };
-        copies.retain(|id, places| places.len() > 1 || noted.contains_key(id));
-
+        let copies = if stores.len() > 1 || !noted.is_empty() { copies_in(stores)? } else { Copies::new() };
         let mut differences = Differences::default();
         for (id, places) in copies {
-            differences.compare(&places, noted.get(&id).copied())?;
+            if places.len() > 1 || noted.contains_key(&id) || was_moved(&places)? {
+                differences.compare(&places, noted.get(&id).copied())?;
+            }
         }
 
         *self.versions.lock() = noted;
