@@ -75,7 +75,11 @@ pub async fn shrink(broker: &Host, partitions: &[Arc<Partition>], level: &Level,
 async fn evict_oldest(partitions: &[Arc<Partition>], wanted_bytes: u64) -> u64 {
     let mut cached = partitions.to_vec();
     cached.retain(|partition| uses_bucket(partition) && !partition.stays_whole());
-    let bounds = |partition: &Partition| Bounds { read_offset: i64::MAX, end_offset: partition.evictable_end() };
+    let bounds = |partition: &Partition| Bounds {
+        read_offset: i64::MAX,
+        end_offset: partition.evictable_end(),
+        latest_plausible_ms: i64::MAX,
+    };
 
     let mut evicted_bytes = 0;
     while evicted_bytes < wanted_bytes {

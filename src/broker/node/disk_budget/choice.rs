@@ -11,6 +11,9 @@ use crate::store::{RunInfo, StoreError};
 /// One choice takes no more, so that its runs fit into memory. The next one comes a moment later.
 const MOST_CHOSEN_BYTES: u64 = 256 * 1024 * 1024;
 
+/// So many runs are searched for a plausible timestamp.
+const MOST_FUTURE_RUNS: usize = 1000;
+
 /// How far a log may be cut.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
@@ -18,12 +21,27 @@ pub struct Bounds {
     pub read_offset: i64,
     /// No record from this offset on may go.
     pub end_offset: i64,
+    /// A later timestamp is a producer's mistake.
+    pub latest_plausible_ms: i64,
 }
 
 struct Candidate {
     bounds: Bounds,
     /// From the log's start on.
     runs: Vec<RunInfo>,
+}
+
+impl Candidate {
+    /// That of this run, or else of a later one. One record from the future must not make all other logs go first.
+    fn plausible_timestamp_ms(&self, position: usize) -> Option<i64> {
+        let runs = self.runs.iter().skip(position).take(MOST_FUTURE_RUNS);
+        runs.map(|run| run.max_timestamp_ms).find(|ms| *ms <= self.bounds.latest_plausible_ms)
+    }
+
+    /// Whether the rank of this run depends on runs that are not listed yet.
+    fn needs_more(&self, position: usize) -> bool {
+        self.runs.len() < position + MOST_FUTURE_RUNS && self.plausible_timestamp_ms(position).is_none()
+    }
 }
 
 /// The records of a partition before `offset` are chosen.
@@ -35,10 +53,11 @@ pub struct Cut {
 /// Returns how many runs each candidate loses, so that `wanted_bytes` become free, or as much as may.
 fn choose(candidates: &[Candidate], wanted_bytes: u64) -> Vec<usize> {
     let rank = |number: usize, position: usize| {
-        let Candidate { bounds, runs } = candidates.get(number)?;
+        let candidate @ Candidate { bounds, runs } = candidates.get(number)?;
         let run = runs.get(position).filter(|run| run.last_offset < bounds.end_offset)?;
         let is_unread = run.last_offset >= bounds.read_offset;
-        Some(Reverse((is_unread, run.max_timestamp_ms, number, run.length_bytes)))
+        let timestamp_ms = candidate.plausible_timestamp_ms(position).unwrap_or(run.max_timestamp_ms);
+        Some(Reverse((is_unread, timestamp_ms, number, run.length_bytes)))
     };
     let mut next: BinaryHeap<_> = (0..candidates.len()).filter_map(|number| rank(number, 0)).collect();
 
@@ -70,7 +89,7 @@ pub async fn oldest(
         let counts = choose(&candidates, wanted_bytes.min(MOST_CHOSEN_BYTES));
         let mut has_more = false;
         for ((candidate, partition), count) in candidates.iter_mut().zip(partitions).zip(&counts) {
-            if *count == candidate.runs.len() {
+            if candidate.needs_more(*count) {
                 has_more |= list_more(candidate, partition).await?;
             }
         }
@@ -111,7 +130,8 @@ mod tests {
             max_timestamp_ms: *timestamp_ms,
             length_bytes: 100,
         };
-        Candidate { bounds: Bounds { read_offset, end_offset }, runs: (0..).zip(timestamps_ms).map(run).collect() }
+        let bounds = Bounds { read_offset, end_offset, latest_plausible_ms: 100 };
+        Candidate { bounds, runs: (0..).zip(timestamps_ms).map(run).collect() }
     }
 
     #[test]
@@ -132,6 +152,13 @@ mod tests {
     #[test]
     fn nothing_goes_beyond_the_end_offset() {
         assert_eq!(choose(&[log(&[1, 2, 3], i64::MAX, 19), log(&[], 0, 0)], u64::MAX), [1, 0]);
+    }
+
+    #[test]
+    fn a_timestamp_from_the_future_does_not_shield_its_log() {
+        assert_eq!(choose(&[log(&[900, 1, 2], 0, 30), log(&[5, 6], 0, 20)], 300), [3, 0]);
+        assert_eq!(choose(&[log(&[900, 9], 0, 20), log(&[5, 6], 0, 20)], 200), [0, 2]);
+        assert!(log(&[1, 900], 0, 30).needs_more(1) && !log(&[900, 1], 0, 30).needs_more(0));
     }
 
     #[test]

@@ -158,8 +158,12 @@ impl Deleter {
         wanted_bytes: u64,
         leaders: &mut Leaders,
     ) -> Deleted {
-        let reads = &self.survey.reads;
-        let bounds = |one: &Partition| Bounds { read_offset: reads.read_by_all(one), end_offset: one.high_watermark() };
+        let (reads, latest_plausible_ms) = (&self.survey.reads, self.survey.latest_plausible_ms());
+        let bounds = |one: &Partition| Bounds {
+            read_offset: reads.read_by_all(one),
+            end_offset: one.high_watermark(),
+            latest_plausible_ms,
+        };
         let chosen = choice::oldest(partitions, bounds, wanted_bytes).await;
         let cuts = chosen.inspect_err(|error| debug!(%error, "cannot choose records to delete")).unwrap_or_default();
 

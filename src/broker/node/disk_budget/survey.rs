@@ -23,6 +23,8 @@ use crate::types::{BrokerId, LeaderEpoch};
 /// How long a group without members is active after its last commit. Other brokers do not tell that time, so their groups are active until their offsets expire.
 /// Share groups have no such time, so they are always active.
 const ACTIVE_MS: i64 = 24 * 3600 * 1000;
+/// The default of `message.timestamp.after.max.ms`.
+const CLOCK_SKEW_MS: i64 = 3600 * 1000;
 /// How long an answer counts before the next question. This broker's own coordinators are asked more often.
 const OWN_COUNTS_FOR: Duration = Duration::from_secs(2);
 const OTHERS_COUNT_FOR: Duration = Duration::from_secs(10);
@@ -148,6 +150,12 @@ impl Survey {
         answers.into_iter().for_each(|answer| self.reads.add_missing(&answer.reads));
         self.asked_at = Some(Instant::now());
         true
+    }
+
+    /// The latest timestamp that a record can honestly have.
+    pub fn latest_plausible_ms(&self) -> i64 {
+        let now_ms = self.coordinators.as_ref().map_or(i64::MAX, |(broker, _)| broker.clock.wall_ms());
+        now_ms.saturating_add(CLOCK_SKEW_MS)
     }
 
     fn group_leaders(&self) -> GroupLeaders {
