@@ -114,12 +114,17 @@ impl Members {
 
     /// Raft lets a leader go on without a vote. So this one falls silent until the others have elected another.
     pub(crate) async fn resign(&self) {
-        self.raft.runtime_config().heartbeat(false);
-        let is_replaced = |now: &RaftMetrics<MemberId, BasicNode>| now.current_leader != Some(self.member);
-        if let Err(error) = self.raft.wait(Some(RESIGNATION)).metrics(is_replaced, "another leader").await {
-            tracing::warn!(%error, "the voters have not elected another leader yet");
-        }
-        self.raft.runtime_config().heartbeat(true);
+        let (raft, member) = (self.raft.clone(), self.member);
+        // In a task of its own: the heartbeats must come back even if the caller's client leaves.
+        let resigned = tokio::spawn(async move {
+            raft.runtime_config().heartbeat(false);
+            let is_replaced = |now: &RaftMetrics<MemberId, BasicNode>| now.current_leader != Some(member);
+            if let Err(error) = raft.wait(Some(RESIGNATION)).metrics(is_replaced, "another leader").await {
+                tracing::warn!(%error, "the voters have not elected another leader yet");
+            }
+            raft.runtime_config().heartbeat(true);
+        });
+        let _ = resigned.await;
     }
 
     /// Raft changes voters in two steps. If the leader fails between them, both the old and the new majority are needed.
