@@ -150,7 +150,8 @@ impl Stored {
 
         for stretch in unframed {
             // A record's value can look like batches. So people choose those that do not clearly go on with the others.
-            let name = match stretch.positions.end == positions.end && stretch.base_offset >= end_offset {
+            // The damaged batch had an offset too. Without that gap, a marker in its last header would decide a transaction.
+            let name = match stretch.positions.end == positions.end && stretch.base_offset > end_offset {
                 true => name.to_owned(),
                 false => format!("{name} behind damage, at byte {} of {}", stretch.positions.start, path.display()),
             };
@@ -346,6 +347,15 @@ mod tests {
         batches[3].fill(0);
         batches[6].fill(0);
         assert_eq!(salvaged(&batches), (vec![vec![0, 2, 7], vec![4, 5]], true));
+    }
+
+    #[test]
+    fn a_batch_at_the_end_of_a_damaged_one_does_not_take_its_offset() {
+        let mut batches = batches();
+        let hidden = batch(3, b"in the last header");
+        batches[3].fill(0);
+        batches[3].extend_from_slice(&hidden);
+        assert_eq!(salvaged(&batches), (vec![vec![0, 1, 2], vec![3, 4, 5, 6, 7]], true));
     }
 
     #[test]
