@@ -1,8 +1,10 @@
 """What went wrong in other brokers, and what the administrator is told, with requests that no real client would send."""
 
+import contextlib
 import pathlib
 import re
 import struct
+import subprocess
 import time
 import urllib.request
 from collections.abc import Iterator
@@ -11,7 +13,7 @@ from typing import Any
 import pytest
 from certificates import PASSWORD, Authority
 from conftest import AUTHORIZER, Broker
-from nodes import free_ports, tool, until
+from nodes import OTTLA, free_ports, tool, until
 from wire.connection import Closed, Connection
 
 ALICE, ADMIN = b"\0alice\0wonder land", b'\0admin\0root"'
@@ -134,6 +136,63 @@ def test_tokens_of_others_need_rights(broker: Broker) -> None:
     tool("acls", "--add", "--allow-principal", "User:alice", "--operation", "CreateTokens", "--operation", "DescribeTokens", "--user-principal", "User:bob", node=broker)
     assert len(alice.ask("DescribeDelegationToken", Owners=None)["Tokens"]) == 1
     assert alice.ask("CreateDelegationToken", 3, **for_bob)["ErrorCode"] == 0
+
+
+def test_the_type_of_an_owner_does_not_hide_whom_a_token_stands_for(broker: Broker) -> None:
+    alice = Client(broker)
+    alice.log_in(ALICE)
+
+    def acl(effect: str, user: str, *more: str) -> None:
+        tool("acls", "--add", f"--{effect}-principal", "User:alice", "--operation", "CreateTokens", "--user-principal", user, *more, node=broker)
+
+    def create(kind: str) -> dict[str, Any]:
+        return alice.ask("CreateDelegationToken", 3, OwnerPrincipalType=kind, OwnerPrincipalName="admin", MaxLifetimeMs=-1)
+
+    acl("allow", "User:app-", "--resource-pattern-type", "prefixed")
+    token = create("User:app-")
+    assert (token["ErrorCode"], token["PrincipalType"], token["PrincipalName"]) == (0, "User", "app-:admin")
+
+    acl("allow", "*")
+    acl("deny", "User:admin")
+    assert [create(kind)["ErrorCode"] for kind in ("User", "Other", "")] == [TOKEN_AUTHORIZATION_FAILED] * 3
+
+
+def test_a_removal_that_nobody_confirms_fails(broker: Broker) -> None:
+    right = ("--allow-principal", "User:ann", "--operation", "Read", "--topic", "revoked")
+    tool("acls", "--add", *right, node=broker)
+    command = [OTTLA, "acls", "--bootstrap-server", broker.bootstrap, "--remove", *right]
+    for answer, code, stays in (("", 1, True), ("next-topic\n", 1, True), ("n\n", 0, True), ("y\n", 0, False)):
+        assert subprocess.run(command, input=answer, capture_output=True, text=True).returncode == code, answer
+        assert ("User:ann" in tool("acls", "--list", "--topic", "revoked", node=broker)) == stays
+
+
+def test_a_denial_for_a_garbled_name_keeps_its_client_out(authority: Authority, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "bmp.conf").write_text("[req]\ndistinguished_name=dn\nstring_mask=MASK:0x800\n[dn]\n")
+    with monkeypatch.context() as patch:
+        patch.setenv("OPENSSL_CONF", str(tmp_path / "bmp.conf"))
+        authority.issue("bo")
+    properties = tmp_path / "bo.properties"
+    own = {"security.protocol": "SSL", "default.api.timeout.ms": "2000", "request.timeout.ms": "1000"}
+    properties.write_text("".join(f"{key}={value}\n" for key, value in (own | authority.settings("bo")).items()))
+
+    settings = {"authorizer.class.name": AUTHORIZER, "super.users": "User:ANONYMOUS", "ssl.client.auth": "required"}
+    with contextlib.contextmanager(Broker(tmp_path, authority, settings).serving)() as broker:
+
+        def topics() -> str:
+            command = [OTTLA, "topics", "--list", "--bootstrap-server", broker.address("SSL"), "--command-config", properties]
+            return subprocess.run(command, capture_output=True, text=True).stdout
+
+        tool("topics", "--create", "--topic", "diary", node=broker)
+        tool("acls", "--add", "--allow-principal", "User:CN=bo", "--topic", "diary", node=broker)
+        assert "diary" in topics()
+
+        denial = ("--deny-principal", r"User:CN=\00b\00o", "--topic", "diary")
+        tool("acls", "--add", *denial, node=broker)
+        assert "diary" not in topics()
+        until("the log says why", lambda: "older versions read as" in broker.log)
+
+        tool("acls", "--remove", "--force", *denial, node=broker)
+        assert "diary" in topics()
 
 
 def test_sizes_and_counts_of_a_stranger_take_no_memory(broker: Broker) -> None:

@@ -32,6 +32,10 @@ def changes(run: Run) -> None:
         run.tool(TOOL, *REMOVE, "--allow-principal", "User:ann", "--operation", "Read", "--topic", "t-a")
         run.tool(TOOL, *REMOVE, "--allow-principal", "User:bob", "--consumer", "--topic", "t-b", "--group", "t-g")
         run.tool(TOOL, "--list", sort=True, ignore=LIST)
+        by_prefix = ("--allow-principal", "User:dan", "--producer", "--idempotent", "--topic", "t-", "--resource-pattern-type", "prefixed")
+        for action in (["--add"], REMOVE):
+            run.tool(TOOL, *action, *by_prefix, sort=True, ignore=LIST)
+            run.tool(TOOL, "--list", "--cluster", sort=True, ignore=LIST)
         run.tool(TOOL, *REMOVE, "--topic", "t-a", "--resource-pattern-type", "match")
         run.tool(TOOL, "--list", sort=True, ignore=LIST)
     finally:

@@ -74,6 +74,7 @@ def mistakes(run: Run) -> None:
         ["--reset-offsets", "--group", "g", "--dry-run", "--to-earliest", "--topic", "t-one:9"],
         ["--reset-offsets", "--group", "g", "--dry-run", "--to-earliest", "--topic", "t-one:x"],
         ["--reset-offsets", "--group", "g", "--dry-run", "--to-datetime", "yesterday", "--topic", "t-one"],
+        ["--reset-offsets", "--group", "g", "--execute", "--topic", "t-one", "--from-file", "plan.csv"],
         ["--nothing"],
     ):
         run.tool(TOOL, *line)

@@ -5,7 +5,7 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use std::collections::BTreeSet;
 use std::fmt;
-use std::io::BufRead;
+use std::io::{BufRead, IsTerminal, stdin};
 
 use crate::client::admin::text;
 use crate::client::{Client, ServerError, To};
@@ -264,7 +264,7 @@ fn resources(parsed: &Parsed) -> Result<Vec<Resource>, Fault> {
         parsed.all(option).into_iter().for_each(|name| add(kind, name.trim(), pattern));
     }
     let literal = PatternFilter::Exactly(PatternType::Literal);
-    if pattern == literal && (parsed.has(CLUSTER_FLAG) || parsed.has(IDEMPOTENT)) {
+    if (pattern == literal && parsed.has(CLUSTER_FLAG)) || parsed.has(IDEMPOTENT) {
         add(ResourceType::Cluster, CLUSTER, literal);
     }
     Ok(found)
@@ -421,7 +421,7 @@ async fn remove(parsed: &Parsed, client: &Client, terminal: &mut Terminal) -> Re
                 lines(&entries)
             ),
         };
-        if !parsed.has(FORCE) && !is_confirmed(&question, terminal) {
+        if !parsed.has(FORCE) && !is_confirmed(&question, terminal)? {
             continue;
         }
         let filter = || {
@@ -454,11 +454,22 @@ async fn remove(parsed: &Parsed, client: &Client, terminal: &mut Terminal) -> Re
 }
 
 /// Kafka's tool needs a terminal for the answer. This one also reads it from a pipe.
-fn is_confirmed(question: &str, terminal: &mut Terminal) -> bool {
+fn is_confirmed(question: &str, terminal: &mut Terminal) -> Result<bool, Fault> {
     terminal.line(question);
     terminal.flush();
     let mut answer = String::new();
-    std::io::stdin().lock().read_line(&mut answer).is_ok() && answer.trim().eq_ignore_ascii_case("y")
+    let has_answer = stdin().lock().read_line(&mut answer).is_ok_and(|bytes| bytes > 0);
+
+    match answer.trim().to_ascii_lowercase().as_str() {
+        "y" => Ok(true),
+        "n" | "no" => Ok(false),
+        _ if has_answer && stdin().is_terminal() => Ok(false),
+        // A script must not take the right for revoked.
+        _ => Err(Fault::thrown(format!(
+            "the answer is neither y nor n, so the ACLs stay. In a script, use --{}",
+            FORCE.name
+        ))),
+    }
 }
 
 async fn list(parsed: &Parsed, client: &Client, terminal: &mut Terminal) -> Result<(), Fault> {

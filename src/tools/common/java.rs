@@ -79,8 +79,8 @@ impl TopicFilter {
     pub fn new(text: &str) -> Result<Self, Fault> {
         let text = text.trim().replace(',', "|").replace(' ', "");
         let text = text.trim_start_matches(['"', '\'']).trim_end_matches(['"', '\'']);
-        // Java's `matches` compares the whole name.
-        match Regex::new(&format!("^(?:{text})$")) {
+        // Java's `matches` compares the whole name. The text alone must be valid too, or it could close that group.
+        match Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$"))) {
             Ok(regex) => Ok(Self(regex)),
             Err(_) => Err(Fault::thrown(format!("{text} is an invalid regex."))),
         }
@@ -131,5 +131,6 @@ mod tests {
         let filter = TopicFilter::new(" 'a.*, b'").unwrap();
         assert!(filter.allows("abc") && filter.allows("b") && !filter.allows("bc") && !filter.allows("xa"));
         assert_eq!(TopicFilter::new("*").unwrap_err().message(""), "* is an invalid regex.");
+        assert!(TopicFilter::new("a)|(b").is_err());
     }
 }

@@ -157,6 +157,8 @@ fn check_reset(parsed: &Parsed) -> Result<(), Fault> {
     if let Some(wrong) = wrong {
         return Err(Fault::usage(format!("Option {RESET_OFFSETS} {wrong}")));
     }
+    // The file would also move the topics that are not named.
+    parsed.check_invalid(TOPIC, &[FROM_FILE])?;
     parsed.check_exclusive(&SCENARIOS)
 }
 

@@ -1,6 +1,6 @@
 //! `--replication-factor` while balancing is on. A reassignment would pin the topic, so the balancer gets the task.
 
-use super::{FACTOR, Mover, THROTTLE, TOPIC};
+use super::{FACTOR, Mover, NO_FACTOR, THROTTLE, TOPIC};
 use crate::Fault;
 use crate::client::calls::CallError;
 use crate::client::{ClientError, To};
@@ -10,8 +10,8 @@ impl Mover<'_> {
     /// Returns false if this tool has to reassign the partitions itself.
     pub(super) async fn leave_to_balancer(&mut self) -> Result<bool, Fault> {
         let Some(replicas) = self.parsed.number::<u16>(FACTOR)? else { return Ok(false) };
-        // The balancer has its own rate, and would ignore this one.
-        if self.parsed.has(THROTTLE) || !self.is_balancing().await? {
+        // The balancer would ignore these options.
+        if self.parsed.has(THROTTLE) || self.parsed.has(NO_FACTOR) || !self.is_balancing().await? {
             return Ok(false);
         }
         self.wait_for_brokers(usize::from(replicas)).await?;
