@@ -193,6 +193,20 @@ def test_an_interrupted_round_needs_its_topic_confirmed_too(api: Api, name: str)
     assert (drain(api, dead), keys(api, name, 1)) == (1, [1])
 
 
+def test_a_forged_round_brings_no_letters_of_another_topic(api: Api, name: str) -> None:
+    for topic in (name, other := f"{name}.other", dead := f"{name}.dead"):
+        api.create(topic)
+    api.produce(dead, [*letters(name, [0]), *letters(other, [1])])
+    pending = {"letters": {"offsets": {"start": 0, "end": 2}}, "partition_count": 1, "producer_id": 999, "epoch": 0}
+    store_ledger(api, dead, {"sent": [], "pending": pending})
+
+    status, answer = api.ask("POST", f"topics/{dead}/send-back", {"targets": [name]})
+    assert status == 409 and "another program uses group" in answer["message"]
+
+    store_ledger(api, dead, {"sent": []})
+    assert (drain(api, dead, targets=[name, other]), keys(api, name), keys(api, other)) == (2, [0], [1])
+
+
 def test_a_round_that_was_half_written_is_completed_after_its_producer_has_expired(tmp_path: pathlib.Path) -> None:
     with broker(tmp_path, {"producer.id.expiration.ms": 1, "producer.id.expiration.check.interval.ms": 50}) as api:
         dead = interrupt_a_round(api, "jobs")

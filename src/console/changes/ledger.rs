@@ -24,6 +24,11 @@ pub fn group_of(topic: &str) -> String {
     format!("ottla-send-back-{topic}")
 }
 
+/// The group's offsets are not what a send-back has stored.
+pub fn foreign(topic: &str) -> Fault {
+    FaultKind::Conflict.because(format!("another program uses group {}: reset or delete it", group_of(topic)))
+}
+
 /// A round that may or may not be written: one batch for each partition of a topic, with the sequence 0. With the same
 /// producer id and epoch, a leader takes its batch only once, until `producer.id.expiration.ms` has passed.
 #[derive(Clone, Serialize, Deserialize)]
@@ -69,10 +74,9 @@ impl Ledger {
         let stored = only(only(group.topics)?.partitions)?;
         check(stored.error_code, None)?;
 
-        let foreign = |_| FaultKind::Conflict.because(format!("another program uses group {name}: reset or delete it"));
         let ledger = match stored.metadata.as_deref() {
             None | Some("") => Self::default(),
-            Some(json) => serde_json::from_str(json).map_err(foreign)?,
+            Some(json) => serde_json::from_str(json).map_err(|_| foreign(topic))?,
         };
         Ok(Self { offset: stored.committed_offset.max(0), ..ledger })
     }

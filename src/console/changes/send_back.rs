@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 use super::command::Command;
-use super::ledger::{Check, Ledger, Pending, group_of};
+use super::ledger::{Check, Ledger, Pending, foreign, group_of};
 use super::produce::{Append, BATCH_BYTES};
 use super::{Change, Outcome, Plan};
 use crate::api::request::access::Resource;
@@ -471,12 +471,17 @@ impl Sender<'_> {
     }
 
     async fn letters_of(&self, partition: i32, ledger: &Ledger, pending: &Pending) -> Result<Vec<Letter>, Fault> {
-        let mut letters = Vec::new();
+        let mut letters: Vec<Letter> = Vec::new();
         let mut unread = pending.letters.clone();
         while !unread.offsets.is_empty() {
             let found = self.find(partition, ledger, unread.clone()).await?;
             unread.offsets.start = found.end_offset;
             letters.extend(found.letters);
+
+            // Whoever may read the group can store a round. All its letters would go to the topic of the first.
+            if letters.len() > ROUND_LETTERS || letters.iter().any(|letter| letter.topic != letters[0].topic) {
+                return Err(foreign(&self.task.topic));
+            }
         }
         Ok(letters)
     }
