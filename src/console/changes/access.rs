@@ -94,12 +94,20 @@ fn passwords(
     change.command = commands.join("\n");
     change.by(visit, |visit| async move {
         // A request can change a user only once.
+        let has_several = hashes.len() > 1;
         for (done, hash) in hashes.into_iter().enumerate() {
             let request = may_block(|| credential_request(&name, hash, password.as_deref()));
             let mut changed = alter_credential(&visit, &request).await;
-            if let (1.., Err(fault)) = (done, &mut changed) {
-                let mechanism = hash.mechanism().name();
-                fault.message += &format!(". Only a part is changed: the old password may still work with {mechanism}");
+            match &mut changed {
+                Err(fault) if done > 0 => {
+                    let mechanism = hash.mechanism().name();
+                    fault.message += &format!(". Only a part is changed: the old password may still work with {mechanism}");
+                }
+                // The quorum may still make this change, but nobody sends the next.
+                Err(fault) if has_several && fault.kind == FaultKind::Unavailable => {
+                    fault.message += ". Repeat the change, even if one mechanism shows it: the old password still works with the other";
+                }
+                _ => {}
             }
             changed?;
         }
