@@ -131,6 +131,24 @@ test("by keys: send again, and edit a copy without a change to the other bytes",
   );
 });
 
+test("an edited copy keeps its line ends, or is refused", async () => {
+  const edit = async (topic = "", value = "") => {
+    await producer.send({ topic, messages: [{ value }] });
+    await jumpTo(topic);
+    await visitor.press("j", "Enter");
+    await visitor.sees("Send again");
+    await visitor.press("e", "Control+End");
+    await visitor.type("c");
+  };
+  await edit("patients", "MSH|a\rPID|b");
+  await visitor.submit(/patients/);
+  assert.equal(`${(await broker.read("patients", 2))[1].value}`, "MSH|a\rPID|bc");
+
+  await edit("mixed", "one\r\ntwo\nthree");
+  await visitor.sees("several kinds of line ends", "dialog");
+  await visitor.click("Cancel");
+});
+
 test("a header that is shown as hex is edited as hex", async () => {
   await producer.send({ topic: "traces", messages: [{ value: "v", headers: { raw: Buffer.from([254, 1]) } }] });
   await jumpTo("traces");
@@ -241,7 +259,9 @@ test("a reset to a time means the browser's zone", async () => {
   await visitor.open("groups/..");
   await visitor.click("Reset offsets");
   await visitor.fill({ To: "time" });
-  await page.getByLabel("Time (").fill("2024-01-01T12:00");
+  await page.getByLabel("Time (").fill("2024-07-01T12:00");
+  await page.getByLabel("Time (UTC+2)").fill("2024-01-01T12:00");
+  await visitor.sees("Time (UTC+1)", "dialog");
   await visitor.submit(/--reset-offsets/);
   assert.equal(await offsetOf(".."), "1");
 });
@@ -322,6 +342,16 @@ test("register a schema, produce with it, change the rules, and delete it", asyn
   await visitor.fill({ "Type counts-value to confirm": "counts-value" });
   await visitor.submit(/DELETE.*versions\/2/);
   assert.deepEqual(await broker.http("subjects/counts-value/versions"), [1]);
+
+  await visitor.open("schemas/counts-value");
+  await visitor.click("Delete");
+  await visitor.fill({ What: "all", "Type counts-value to confirm": "counts-value" });
+  await visitor.sees("Deletes 1 version", "dialog:has-text('curl'):not(:has-text('versions/1'))");
+  await broker.http("subjects/counts-value/versions", { schema: schema("long") });
+  await page.locator("dialog").getByRole("button", { name: "Delete" }).click();
+  await visitor.sees("have changed since the preview", "dialog");
+  await visitor.click("Cancel");
+  assert.equal((await broker.http("subjects/counts-value/versions")).length, 2);
 });
 
 test("Enter does not save what deletes records", async () => {

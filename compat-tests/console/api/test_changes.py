@@ -59,6 +59,7 @@ def test_emptying_keeps_what_came_after_its_preview(api: Api, name: str) -> None
         ("POST", "topics/NAME/configs", {"configs": {"retention.ms": "1"}}),
         ("POST", "topics/NAME/partitions", {"count": 2}),
         ("POST", "topics/NAME/moves", {"moves": [{"partition": 0, "replicas": [1]}]}),
+        ("POST", "topics/NAME/resend", {"records": [{"partition": 0, "offset": 0}]}),
         ("POST", "groups/NAME/offsets", {"to": "latest"}),
         ("DELETE", "groups/NAME/offsets/NAME", None),
     ],
@@ -186,6 +187,24 @@ def test_offsets_are_reset(api: Api, change: Change, name: str) -> None:
         assert api.committed(group, name, 2) == offsets, reset
     change("DELETE", "groups/-", name=group)
     assert api.ask("GET", "groups/-", name=group)[0] == 404
+
+
+def test_a_reset_counts_a_partition_without_an_offset_and_notices_a_move(api: Api, name: str) -> None:
+    api.create(name, 2)
+    api.produce(name, ({"value": "v", "partition": index % 2} for index in range(10)))
+    api.commit(name, f"{name}:0", 4)
+    at = f"groups/{name}/offsets"
+    shown = api.ok("POST", at, {"to": "latest", "topic": name}, dry_run="true")
+    assert "skips 6 records" in shown["summary"] and "without a committed offset" in shown["warnings"][0]
+
+    committed = [position | {"offset": offset} for position, offset in zip(shown["positions"], (4, -1), strict=True)]
+    exactly = {"to": "positions", "positions": shown["positions"], "committed": committed}
+    api.commit(name, f"{name}:0", 0)
+    assert api.ask("POST", at, exactly)[0] == 409
+
+    api.commit(name, f"{name}:0", 4)
+    assert [api.ask("POST", at, exactly)[0] for _ in range(2)] == [200, 200]
+    assert api.committed(name, name, 2) == [5, 5]
 
 
 def test_markers_and_aborted_records_do_not_count(api: Api, name: str) -> None:

@@ -54,6 +54,9 @@ pub struct Reset {
     /// Those of a preview. They are too many for the query.
     #[serde(default)]
     topic_ids: BTreeMap<String, TopicId>,
+    /// Where a preview has seen the group. -1 stands for no offset.
+    #[serde(default)]
+    committed: Vec<Position>,
 }
 
 impl Reset {
@@ -147,6 +150,8 @@ async fn steps(
 ) -> Result<Vec<Step>, Fault> {
     let logs = Logs::of(visit, topic, reset.value.filter(|_| reset.to == Target::Time)).await;
     let offsets = committed_in(group, &topic.name);
+    let previewed = reset.committed.iter().filter(|one| one.topic == topic.name);
+    let previewed: BTreeMap<i32, i64> = previewed.map(|one| (one.partition, one.offset)).collect();
     let cannot = |partition: i32, why: &str| format!("cannot reset {}-{partition}: {why}", topic.name);
 
     let mut steps = Vec::new();
@@ -157,7 +162,16 @@ async fn steps(
         let (to, warning) =
             target(reset.to, value, now, &log).map_err(|why| FaultKind::Invalid.because(cannot(partition, why)))?;
         warnings.extend(warning.map(str::to_owned));
-        steps.push(Step { partition, committed, from: now.unwrap_or(to), to, passed: Amount::default() });
+
+        // A repeated request finds the group at its target.
+        if previewed.get(&partition).is_some_and(|before| ![*before, to].contains(&committed.unwrap_or(-1))) {
+            let why = cannot(partition, "the group has moved since the preview, so make a new one");
+            return Err(FaultKind::Conflict.because(why));
+        }
+        if committed.is_none() && to > log.start_offset {
+            warnings.insert("A partition without a committed offset counts from its start.".to_owned());
+        }
+        steps.push(Step { partition, committed, from: now.unwrap_or(log.start_offset), to, passed: Amount::default() });
     }
 
     let to_skip = reset.value.filter(|_| reset.to == Target::Skip);

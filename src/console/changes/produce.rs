@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::command::Command;
+use super::topic_id::{TopicId, check_previewed};
 use super::{Change, Outcome, Plan, dead_letters};
 use crate::client::admin::topic_name;
 use crate::client::producer::partitioner;
@@ -198,9 +199,13 @@ pub struct Resend {
     to_original: bool,
 }
 
-pub async fn resend(visit: &Visit, name: String, wanted: Resend) -> Result<Plan, Fault> {
+pub async fn resend(visit: &Visit, name: String, previewed: Option<TopicId>, wanted: Resend) -> Result<Plan, Fault> {
     let (mut change, mut all, mut bytes, count) = (Change::default(), Vec::new(), 0, wanted.records.len());
     check_size(count, MAX_RESENT_RECORDS, 0)?;
+    let source = visit.topic(Operation::Read, &name)?;
+    check_previewed(&source, previewed)?;
+    change.bind_to(&source);
+
     for &Place { partition, offset } in &wanted.records {
         let (mut record, transaction) =
             search::raw_record(visit, Position { topic: name.as_str().into(), partition, offset }).await?;

@@ -59,7 +59,7 @@ static API: &[(Method, &str, Handler)] = api! { it:
     GET "/api/topics/{topic}/records" view search::search(it.topic()?, it.query()?);
     POST "/api/topics/{topic}/search" view search::search(it.topic()?, it.body()?);
     POST "/api/topics/{topic}/records" change changes::produce::produce(it.topic()?, it.body()?, it.is_dry_run()?);
-    POST "/api/topics/{topic}/resend" change changes::produce::resend(it.topic()?, it.body()?);
+    POST "/api/topics/{topic}/resend" change changes::produce::resend(it.topic()?, it.topic_id()?, it.body()?);
     POST "/api/topics/{topic}/send-back" change changes::send_back::send_back(it.topic()?, it.body()?, it.is_dry_run()?);
     GET "/api/topics/{topic}/count" view search::count::of_topic(it.topic()?);
     GET "/api/topics/{topic}/records/{partition}/{offset}" view search::record(it.position()?, it.query()?);

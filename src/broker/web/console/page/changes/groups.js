@@ -15,7 +15,10 @@ const HOUR_MS = 3_600_000;
  */
 const planReset = (group, reset) =>
   planned("POST groups/{group}/offsets", { group }, reset, {
-    exactly: ({ positions, topic_ids }) => ({ to: "positions", positions, topic_ids }),
+    exactly: ({ positions, topic_ids, effects }) => {
+      const committed = positions?.map((one, at) => ({ ...one, offset: Number(effects[at].before ?? -1) }));
+      return { to: "positions", positions, topic_ids, committed };
+    },
   });
 
 /** @param {Api.Group} group */
@@ -33,10 +36,10 @@ export const resetOffsets = ({ name, topics }) =>
       topic: topics.length === 1 ? topics[0].topic : "",
       partitions: "",
     },
-    fields: (field, { to, topic }) => [
+    fields: (field, { to, topic, time }) => [
       sideBySide(
         field("to", "To", { options: TARGETS }),
-        to === "time" && field("time", `Time (${zone()})`, { type: "datetime-local" }),
+        to === "time" && field("time", `Time (${zone(Date.parse(time) || Date.now())})`, { type: "datetime-local" }),
         to === "offset" && field("number", "Offset"),
         to === "shift" && field("number", "Offsets", { placeholder: "-10 goes ten back" }),
       ),

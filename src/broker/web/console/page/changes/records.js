@@ -29,6 +29,8 @@ const ENCODINGS = {
   null: "Null",
 };
 
+const LINE_END = /\r\n|\r|\n/g;
+
 /**
  * How a key or a value appears in the form.
  * @type {(data: Api.Data | null) => {text: string, encoding: string}}
@@ -86,10 +88,20 @@ async function encoded(text, encoding, { subject, fromFile, message }, old) {
   if (encoding === "long" || encoding === "int") return { base64: binaryNumber(text, encoding === "long" ? 8 : 4) };
   if (encoding === "base64") return { base64: text.replace(/\s/g, "") };
   if (encoding === "null") return null;
+  return { text: old && editable(old).encoding === "text" ? withLineEndsOf(old, text) : text };
+}
 
-  // A browser's field drops each carriage return.
-  const hadOnlyCrLf = old?.text.includes("\r\n") && !/(?<!\r)\n/.test(old.text);
-  return { text: hadOnlyCrLf ? text.replace(/\r?\n/g, "\r\n") : text };
+/**
+ * A browser's field makes every line end a line feed. This refuses if an edit would change other bytes too.
+ * @type {(old: Api.Data, text: string) => string}
+ */
+function withLineEndsOf(old, text) {
+  const [lineEnd = "\n", ...others] = new Set(old.text.match(LINE_END));
+  const isUtf8 = !old.text.includes("\ufffd") || new TextEncoder().encode(old.text).length === old.size_bytes;
+  const refusal = (what = "") => new Error(`The original has ${what}, which text would change. Write it as Base64.`);
+  if (others.length > 0 && text.includes("\n")) throw refusal("several kinds of line ends");
+  if (!isUtf8 && text.includes("\ufffd")) throw refusal("bytes that are no UTF-8");
+  return text.replace(LINE_END, lineEnd);
 }
 
 /** @type {(name: string, text: string) => string} The bytes of a header that is shown as hex, in base64. */

@@ -3,7 +3,7 @@
 import { request, session } from "../lib/api.js";
 import { plural, quoted, words } from "../lib/format.js";
 import { html } from "../lib/html.js";
-import { levelOf, schemaText, subjectUrl } from "../lib/registry.js";
+import { levelOf, schemaText, subjectUrl, versionsOf } from "../lib/registry.js";
 import { go, link } from "../lib/route.js";
 import { pairs } from "../lib/text.js";
 import { openChange, sideBySide } from "../ui/change.js";
@@ -114,8 +114,8 @@ export const setCompatibility = async (subject) => {
   });
 };
 
-/** @type {(shown: Version, versions: number[]) => void} */
-export const deleteSchema = ({ subject, version }, versions) =>
+/** @param {Version} shown */
+export const deleteSchema = ({ subject, version }) =>
   openChange({
     title: `Delete from ${subject}`,
     verb: "Delete",
@@ -124,11 +124,19 @@ export const deleteSchema = ({ subject, version }, versions) =>
     values: { what: "version" },
     fields: (field) => field("what", "What", { options: { version: `Version ${version}`, all: "All versions" } }),
     async plan({ what }) {
-      const gone = plural(what === "all" ? versions.length : 1, "version");
+      const doomed = async () => (what === "all" ? versionsOf(subject) : [version]);
+      const previewed = await doomed();
+      const gone = plural(previewed.length, "version");
       const url = subjectUrl("subjects", subject, what === "all" ? [] : ["versions", version]);
+      const { command, apply } = planned("DELETE", url, undefined, `Deleted ${gone}.`, link(["schemas"]));
       return {
         preview: notice("warning", `Deletes ${gone}.`, "The ids stay, so existing records can still be read."),
-        ...planned("DELETE", url, undefined, `Deleted ${gone}.`, link(["schemas"])),
+        command,
+        async apply() {
+          if (`${await doomed()}` !== `${previewed}`)
+            throw new Error("The subject's versions have changed since the preview. Open this dialog again.");
+          return apply();
+        },
       };
     },
   });

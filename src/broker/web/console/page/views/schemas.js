@@ -67,7 +67,7 @@ export function Subject({ name }) {
   const { data } = state;
   const actions = data &&
     isWritable() && [
-      button("Delete", () => deleteSchema(data.shown, data.versions), { key: "D" }),
+      button("Delete", () => deleteSchema(data.shown), { key: "D" }),
       button("Compatibility", () => setCompatibility(name), { key: "c" }),
       button("New version", () => registerSchema(data.shown), { key: "n", look: "primary" }),
     ];
