@@ -7,6 +7,7 @@ use super::batch_error::{BatchError, RecordError, RecordsRefused};
 use super::compression::Compression;
 use super::record_batch::{BatchHeader, BatchView, NO_TIMESTAMP, TimestampType};
 use super::records::{Record, RecordReader};
+use super::unpacker::is_lz4_frame_for_java;
 
 /// Maximum number of records listed in an error. Kafka lists all, but a batch can have a million records, and each
 /// needs a message.
@@ -53,6 +54,8 @@ pub struct ValidBatch {
     /// False if the records were read and their offset deltas are not 0, 1, 2 and so on. Kafka then rebuilds a
     /// compressed batch.
     pub consecutive_offsets: bool,
+    /// The records were read from an lz4 frame at which Java's consumers would stop for good.
+    pub has_odd_frame: bool,
 }
 
 /// The only batch in a partition's records of a produce request. As in Kafka, remaining bytes that are too few for
@@ -99,6 +102,7 @@ pub fn validate(batch: &BatchView<'_>, rules: &BatchRules) -> Result<ValidBatch,
         timestamp_type: rules.timestamp_type,
         max_timestamp_ms,
         consecutive_offsets: walked.is_none_or(|walked| walked.consecutive_offsets),
+        has_odd_frame: walked.is_some() && compression == Compression::Lz4 && !is_lz4_frame_for_java(batch.payload()),
     })
 }
 

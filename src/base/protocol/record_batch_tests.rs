@@ -336,6 +336,33 @@ fn broken_records_are_refused() {
 }
 
 #[test]
+fn an_lz4_frame_that_java_cannot_read_is_built_anew() {
+    use lz4_flex::frame::{BlockMode, FrameEncoder, FrameInfo};
+    let mut builder = BatchBuilder::default();
+    builder.add(NOW_MS, None, Some(b"value"), &[]);
+    let plain = builder.build().unwrap();
+    let rules = BatchRules { open_compressed: true, ..rules() };
+
+    for (mode, cut_bytes, is_odd) in
+        [(BlockMode::Independent, 0, false), (BlockMode::Linked, 0, true), (BlockMode::Independent, 4, true)]
+    {
+        let mut encoder = FrameEncoder::with_frame_info(FrameInfo::new().block_mode(mode), plain[..61].to_vec());
+        std::io::Write::write_all(&mut encoder, &plain[61..]).unwrap();
+        let mut packed = encoder.finish().unwrap();
+        packed.truncate(packed.len() - cut_bytes);
+        let length = (packed.len() - 12) as i32;
+        packed[8..12].copy_from_slice(&length.to_be_bytes());
+        packed[22] |= 3;
+        let packed = with_header(BytesMut::from(&packed[..]), |_| ());
+
+        let batch = produced_batch(&packed, 13).unwrap();
+        assert_eq!(validate(&batch, &rules).unwrap().has_odd_frame, is_odd, "{mode:?}");
+        let anew = super::batch_builder::rebuild(&batch, Compression::Lz4, None, usize::MAX).unwrap();
+        assert!(!validate(&produced_batch(&anew, 13).unwrap(), &rules).unwrap().has_odd_frame);
+    }
+}
+
+#[test]
 fn bombs_are_bounded() {
     let mut builder = BatchBuilder::new(Compression::Zstd);
     builder.add(NOW_MS, None, Some(&vec![0; 8 << 20]), &[]);

@@ -204,6 +204,12 @@ pub(super) fn has_second_lz4_frame(input: &[u8]) -> bool {
     after_lz4_frame(input).is_some_and(|rest| rest.starts_with(&LZ4_MAGIC))
 }
 
+/// Whether Java's clients read this frame: it is whole, and its blocks are independent.
+pub(super) fn is_lz4_frame_for_java(input: &[u8]) -> bool {
+    let has_flags = input.get(LZ4_MAGIC.len()).is_some_and(|flags| flags & LZ4_FLAGS == LZ4_FLAGS);
+    has_flags && after_lz4_frame(input).is_some()
+}
+
 /// `None` if the input does not begin with a whole frame.
 fn after_lz4_frame(input: &[u8]) -> Option<&[u8]> {
     // The flags, the block size and the header's checksum.

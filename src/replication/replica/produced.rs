@@ -56,10 +56,11 @@ pub fn check(
     Ok((valid, anew))
 }
 
-/// Whether a batch must be built anew: the topic requires another codec, or the offsets have gaps.
+/// Whether a batch must be built anew: the topic requires another codec, the offsets have gaps, or not all clients
+/// read its frame.
 pub fn is_converted(valid: &ValidBatch, partition: &Partition) -> Result<bool, BatchError> {
     let given = valid.header.attributes.compression()?;
-    Ok(wanted_codec(partition, given).0 != given || !valid.consecutive_offsets)
+    Ok(wanted_codec(partition, given).0 != given || !valid.consecutive_offsets || valid.has_odd_frame)
 }
 
 pub fn convert(batch: &BatchView<'_>, partition: &Partition, rules: &BatchRules) -> Result<BytesMut, BatchError> {
