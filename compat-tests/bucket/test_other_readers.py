@@ -1,7 +1,9 @@
 """Share groups, the console and the lag, also while the bucket fails."""
 
 import json
+import struct
 import time
+import urllib.request
 
 from confluent_kafka import AcknowledgeType, ShareConsumer
 from folders import Clients
@@ -167,6 +169,33 @@ def test_a_dead_letter_does_not_get_around_schema_validation(folder):
         [letter] = json.loads(page(topic.servers, "/api/topics/dlq.jobs/records"))["records"]
         says(json.dumps(letter), "__dlq.errors.offset")
         assert letter["value"] is None, letter
+
+
+def test_one_refused_copy_costs_the_other_dead_letters_nothing(folder):
+    with Site(folder, HEARTBEATS | LONG_LOCKS) as site:
+        topic = site.create("jobs", {})
+        letters = site.create("dlq.jobs", {"errors.deadletterqueue.group.enable": "true", "confluent.value.schema.validation": "true"})
+        request = urllib.request.Request(f"http://{topic.servers}/subjects/dlq.jobs-value/versions", b'{"schema": "\\"int\\""}', {"Content-Type": "application/json"})
+        with urllib.request.urlopen(request, timeout=LIMIT_S) as answer:
+            valid = struct.pack(">bib", 0, json.load(answer)["id"], 2)
+        producer = topic.producer()
+        for value in (valid, b"junk", valid):
+            producer.produce(topic.name, value)
+        assert producer.flush(LIMIT_S) == 0
+
+        config = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs,errors.deadletterqueue.copy.record.enable=true"
+        with member(site, config, {"share.acknowledgement.mode": "explicit"}) as consumer:
+            consumer.subscribe([topic.name])
+
+            def has_all_letters():
+                for message in consumer.poll(timeout=0.2):
+                    consumer.acknowledge(message, AcknowledgeType.REJECT)
+                return letters.offset(LATEST) == 3
+
+            eventually("the letters are written", has_all_letters)
+
+        found = json.loads(page(topic.servers, "/api/topics/dlq.jobs/records"))["records"]
+        assert [letter["value"] is None for letter in found] == [False, True, False], found
 
 
 def test_a_share_group_and_the_console_skip_no_missing_object(folder):

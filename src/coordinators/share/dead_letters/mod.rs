@@ -451,21 +451,29 @@ impl Post<'_> {
         self.closed = Some(reason);
     }
 
-    async fn send_or_describe(&self, batch: &BytesMut, descriptions: Option<BatchBuilder>) -> Result<(), Fault> {
-        let sent = self.office.send(self.id, self.route, batch).await;
-        let (Err(Fault::Refused(reason)), Some(descriptions)) = (&sent, descriptions) else { return sent };
+    async fn send_or_describe(&self, letter: &BytesMut, description: Option<&BytesMut>) -> Result<(), Fault> {
+        let sent = self.office.send(self.id, self.route, letter).await;
+        let (Err(Fault::Refused(reason)), Some(description)) = (&sent, description) else { return sent };
 
-        tracing::warn!(share_partition = %self.id, reason, "a dead letter topic refuses copies of records; writing only where they are");
-        let batch = descriptions.build().map_err(|error| Fault::Refused(error.to_string()))?;
-        self.office.send(self.id, self.route, &batch).await
+        tracing::warn!(share_partition = %self.id, reason, "a dead letter topic refuses the copy of a record; writing only where it is");
+        self.office.send(self.id, self.route, description).await
     }
 
-    /// The topic may refuse a batch for one of its letters, such as one without a key. This sends each on its own, and
-    /// takes those that arrive from `unsent`.
-    async fn send_singly(&self, batch: &BytesMut, unsent: &mut u64) -> Result<(), Fault> {
+    /// The topic may refuse a batch for one of its letters, such as one without a key or a schema. This sends each on
+    /// its own, and takes those that arrive from `unsent`.
+    async fn send_singly(
+        &self,
+        batch: &BytesMut,
+        descriptions: Option<BatchBuilder>,
+        unsent: &mut u64,
+    ) -> Result<(), Fault> {
+        let refused = |error: BatchError| Fault::Refused(error.to_string());
+        let descriptions = descriptions.map(|all| letter::split(&all.build()?)).transpose().map_err(refused)?;
+        let descriptions = descriptions.unwrap_or_default();
+
         let mut sent = Ok(());
-        for single in letter::split(batch).map_err(|error| Fault::Refused(error.to_string()))? {
-            match self.office.send(self.id, self.route, &single).await {
+        for (place, single) in letter::split(batch).map_err(refused)?.iter().enumerate() {
+            match self.send_or_describe(single, descriptions.get(place)).await {
                 Ok(()) => {
                     *unsent -= 1;
                     self.office.metrics.letters_written(&self.id.group_id, 1);
@@ -486,8 +494,8 @@ impl Post<'_> {
         let descriptions = self.descriptions.as_mut().map(std::mem::take);
         let sent = match (&self.closed, std::mem::take(&mut self.batch).build()) {
             (Some(reason), _) => Err(Fault::Refused(reason.clone())),
-            (None, Ok(batch)) => match self.send_or_describe(&batch, descriptions).await {
-                Err(Fault::Refused(_)) if self.route.copies && count > 1 => self.send_singly(&batch, &mut count).await,
+            (None, Ok(batch)) => match self.office.send(self.id, self.route, &batch).await {
+                Err(Fault::Refused(_)) if self.route.copies => self.send_singly(&batch, descriptions, &mut count).await,
                 sent => sent,
             },
             (None, Err(error)) => Err(Fault::Refused(error.to_string())),
