@@ -6,6 +6,7 @@ import http.client
 import json
 import pathlib
 import re
+import secrets
 from collections.abc import Iterable
 from typing import Any
 
@@ -127,13 +128,21 @@ def test_the_advice_of_a_full_ledger_works_and_loses_no_other_letter(api: Api, n
 def test_a_refused_letter_stops_it_until_that_is_repaired(api: Api, name: str) -> None:
     api.create(name, 3, configs={"max.message.bytes": "500"})
     api.create(dead := f"{name}.dead")
-    api.produce(dead, (one | {"value": "x" * 600} if one["key"] == "4" else one for one in letters(name, range(6), 3)))
+    api.produce(dead, (one | {"value": secrets.token_urlsafe(600)} if one["key"] == "4" else one for one in letters(name, range(6), 3)))
     for _ in range(2):
         wait("it stops", lambda: "from offset 1" in api.ask("POST", f"topics/{dead}/send-back", {"targets": [name]})[1]["message"])
     assert drain(api, dead, q="-key=4") == 3
 
     api.ok("POST", f"topics/{name}/configs", {"configs": {"max.message.bytes": None}})
     assert (drain(api, dead), [keys(api, name, index) for index in range(3)]) == (1, [[0, 3], [1, 4], [2, 5]])
+
+
+def test_a_letter_that_fits_only_compressed_goes_back(api: Api, name: str) -> None:
+    api.create(name, configs={"max.message.bytes": "500"})
+    api.create(dead := f"{name}.dead")
+    api.produce(dead, (one | {"value": "x" * 5000} for one in letters(name, [0])))
+    assert drain(api, dead) == 1
+    assert [value for _, value, _ in api.consume(name)] == [b"x" * 5000]
 
 
 @pytest.mark.parametrize(("line", "arrived"), [("key.id=5", [5]), ("-key.id=5", [4, 6])])

@@ -1,7 +1,9 @@
 //! Produces new records, and sends old ones again. It writes with `acks=all`, and never repeats a write.
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +17,9 @@ use crate::client::producer::partitioner;
 use crate::cluster::Topic;
 use crate::fault::{check, only};
 use crate::nodes::{REQUEST_TIMEOUT_MS, Task};
-use crate::protocol::batch_builder::BatchBuilder;
+use crate::protocol::batch_builder::{BatchBuilder, rebuild};
+use crate::protocol::compression::Compression;
+use crate::protocol::record_batch::BatchView;
 use crate::schemas::Draft;
 use crate::search::{self, Blob, Data, Decoder, Part, Position, RawRecord, Style, Transaction};
 use crate::security::acl::Operation;
@@ -311,17 +315,32 @@ pub struct Append {
     pub(super) batch: Blob,
 }
 
+impl Append {
+    async fn produce(&self, visit: &Visit, batch: Vec<u8>) -> Result<PartitionProduceResponse, Fault> {
+        let data = PartitionProduceData::default().with_index(self.partition).with_records(Some(batch.into()));
+        let topic = TopicProduceData::default().with_name(topic_name(&*self.topic)).with_partition_data(vec![data]);
+        let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(REQUEST_TIMEOUT_MS);
+        let response = visit.client.call(9, &request.with_topic_data(vec![topic])).await?;
+        only(only(response.responses)?.partition_responses)
+    }
+}
+
 impl Task for Append {
     const NAME: &'static str = "append";
     /// The offset of the first record.
     type Answer = i64;
 
     async fn run(self, visit: Visit) -> Result<i64, Fault> {
-        let data = PartitionProduceData::default().with_index(self.partition).with_records(Some(self.batch.0.into()));
-        let topic = TopicProduceData::default().with_name(topic_name(&*self.topic)).with_partition_data(vec![data]);
-        let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(REQUEST_TIMEOUT_MS);
-        let response = visit.client.call(9, &request.with_topic_data(vec![topic])).await?;
-        let result = only(only(response.responses)?.partition_responses)?;
+        let mut result = self.produce(&visit, self.batch.0.clone()).await?;
+        // A record may have fitted its topic only because its producer has compressed it. Every client reads gzip.
+        for codec in [Compression::Gzip, Compression::Zstd] {
+            if result.error_code == ResponseError::MessageTooLarge.code() {
+                let compressed = may_block(|| rebuild(&BatchView::parse(&self.batch.0)?, codec, None, usize::MAX));
+                let compressed = compressed.map_err(|error| FaultKind::Invalid.because(error))?;
+                result = self.produce(&visit, compressed.into()).await?;
+            }
+        }
+
         let of_record = result.record_errors.first().and_then(|one| one.batch_index_error_message.as_deref());
         check(result.error_code, of_record.or(result.error_message.as_deref()))?;
         Ok(result.base_offset)
