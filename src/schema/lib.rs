@@ -246,6 +246,14 @@ impl Schema {
         }
     }
 
+    /// Where Protobuf's messages are. A record names its message by that, and [`Self::normalized`] can change it.
+    pub fn message_positions(&self) -> Vec<Vec<usize>> {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => schema.message_positions(),
+            Parsed::Avro(_) | Parsed::Json(_) => Vec::new(),
+        }
+    }
+
     /// For the setting `validateFields`.
     pub fn has_top_level_field(&self, name: &str) -> bool {
         match &self.parsed {

@@ -107,10 +107,11 @@ fn fingerprint(parsed: &Schema, text: &str) -> Option<u64> {
     Some(HASHER.hash_one(serde_json::from_str::<Value>(&resolved).map_or(resolved, |sorted| sorted.to_string())))
 }
 
-/// Equal for texts that `normalize=true` makes equal. In JSON, `1.50` is also `1.5`, as Karapace stores it.
+/// Equal for texts that `normalize=true` makes equal, if records name the same messages in both. In JSON, `1.50` is also `1.5`, as Karapace stores it.
 fn loose_fingerprint(parsed: &Schema) -> Option<u64> {
     let normalized = parsed.normalized().ok()?;
-    Some(HASHER.hash_one(serde_json::from_str::<Value>(&normalized).map_or(normalized, |json| json.to_string())))
+    let text = serde_json::from_str::<Value>(&normalized).map_or(normalized, |json| json.to_string());
+    Some(HASHER.hash_one((text, parsed.message_positions())))
 }
 
 fn differs_only_in_text(new: &Content, version: &Version) -> bool {

@@ -245,3 +245,23 @@ fn only_a_schema_that_karapace_has_sorted_is_found_in_any_order() {
     own.register("a", json!({ "schema": sorted, "schemaType": "JSON" })).unwrap();
     assert_eq!(own.register("a", sent), Ok((2, 2)));
 }
+
+#[test]
+fn a_rewritten_schema_is_not_found_if_its_messages_have_other_indexes() {
+    let entry = "message TagsEntry { option map_entry = true; string key = 1; string value = 2; }";
+    let paid = "message Paid { int64 cents = 1; }";
+    let file = |body: &str| format!("syntax = \"proto3\"; message Events {{ {body} }}");
+    let stored = json!(file(&format!("map<string, string> tags = 1; {paid}")));
+
+    for (nested, wanted) in [([paid, entry], (7, 1)), ([entry, paid], (8, 2))] {
+        let key = r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#;
+        let value = format!(
+            r#"{{"subject":"a","version":1,"id":7,"schema":{stored},"deleted":false,"schemaType":"PROTOBUF"}}"#
+        );
+        let mut registry = Registry::default();
+        registry.append(vec![CoordinatorRecord { key: key.into(), value: Some(value.into()) }]);
+
+        let sent = file(&format!("repeated TagsEntry tags = 1; {}", nested.join(" ")));
+        assert_eq!(registry.register("a", json!({ "schema": sent, "schemaType": "PROTOBUF" })), Ok(wanted));
+    }
+}

@@ -7,6 +7,7 @@ mod encode;
 mod logical;
 mod parse;
 mod print;
+mod shape;
 
 use indexmap::{IndexMap, IndexSet};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use indexmap::{IndexMap, IndexSet};
 
-use super::{Avro, Field, Kind, Named, Type, TypeId, split_name};
+use super::{Avro, Field, Kind, Named, Style, Type, TypeId, split_name};
 use crate::json::{Json, Object};
 use crate::limits::{Budget, check_name_length, shortened};
 use crate::{Origin, Reference, SchemaError, invalid};
@@ -26,6 +26,10 @@ impl Avro {
         }
         let avro = Self { types: parser.types, root, first_own: parser.first_own };
         avro.check_unions()?;
+        if origin == Origin::New && parser.has_namesakes {
+            // Clients keep one definition for a name, and would read the other one's bytes with it.
+            avro.print(Style::Resolved)?;
+        }
 
         Ok(avro)
     }
@@ -104,6 +108,8 @@ struct Parser {
     undefined: BTreeSet<String>,
     first_own: TypeId,
     checks_names: bool,
+    /// Whether two documents define the same name.
+    has_namesakes: bool,
     budget: Budget,
 }
 
@@ -171,7 +177,10 @@ impl Parser {
             Some(id) if self.undefined.remove(name) => (id, false),
             Some(id) if id >= self.first_own => (id, true),
             // Two references may bring two versions of one type.
-            _ => (self.reserve(name), false),
+            known => {
+                self.has_namesakes |= known.is_some();
+                (self.reserve(name), false)
+            }
         };
         let mut properties = properties(json, TYPE_KEYS);
         let kind = match keyword {

@@ -1,13 +1,13 @@
 //! Prints a schema as Java's `Schema.toString` does. That is not Avro's Parsing Canonical Form, which drops defaults.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 
 use indexmap::IndexSet;
 
 use super::{Avro, Field, Kind, Type, TypeId, split_name};
-use crate::SchemaError;
 use crate::json::{Json, Object};
 use crate::limits::Budget;
+use crate::{SchemaError, invalid};
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Style {
@@ -20,7 +20,7 @@ pub enum Style {
 
 impl Avro {
     pub fn print(&self, style: Style) -> Result<String, SchemaError> {
-        let mut printer = Printer { avro: self, style, defined: HashSet::new(), budget: Budget::for_schema() };
+        let mut printer = Printer { avro: self, style, defined: HashMap::new(), budget: Budget::for_schema() };
         Ok(printer.any_type(self.root, "", 0)?.to_string())
     }
 }
@@ -28,7 +28,7 @@ impl Avro {
 struct Printer<'a> {
     avro: &'a Avro,
     style: Style,
-    defined: HashSet<&'a str>,
+    defined: HashMap<&'a str, TypeId>,
     budget: Budget,
 }
 
@@ -37,6 +37,16 @@ fn put(object: &mut Object, key: &str, value: Option<impl Into<Json>>) {
 }
 
 impl<'a> Printer<'a> {
+    /// Returns whether this is the first use of the name. A text can define it only once.
+    fn define(&mut self, name: &'a str, id: TypeId) -> Result<bool, SchemaError> {
+        match self.defined.insert(name, id) {
+            Some(before) if !self.avro.has_same_shape(before, id) => {
+                Err(invalid(format!("the type '{name}' has two different definitions: refer to one version of it")))
+            }
+            before => Ok(before.is_none()),
+        }
+    }
+
     /// `depth` counts the levels of JSON, as the parser does.
     fn any_type(&mut self, id: TypeId, outer_namespace: &'a str, depth: usize) -> Result<Json, SchemaError> {
         let depth = self.budget.descend(depth)?;
@@ -47,7 +57,7 @@ impl<'a> Printer<'a> {
         put(&mut object, "type", Some(if is_error { "error" } else { this.kind.name() }));
         if let Some(named) = &this.named {
             let is_elsewhere = id < self.avro.first_own && self.style != Style::Resolved;
-            if is_elsewhere || !self.defined.insert(&named.full_name) {
+            if is_elsewhere || !self.define(&named.full_name, id)? {
                 return Ok(relative_name(&named.full_name, namespace).into());
             }
             let name;

@@ -91,6 +91,20 @@ impl Protobuf {
         Some(join(&file.package, &first.name))
     }
 
+    /// The message indexes of each message. A map's entry has none of its own, but takes one if the text spells it out.
+    pub fn message_positions(&self) -> Vec<Vec<usize>> {
+        let mut positions = Vec::new();
+        let mut unvisited = vec![(Vec::new(), &self.main_file().body)];
+        while let Some((outer, block)) = unvisited.pop() {
+            for (index, message) in block.all(Keyword::Message).enumerate().filter(|(_, it)| it.map_entry().is_none()) {
+                let position = [outer.as_slice(), &[index]].concat();
+                positions.push(position.clone());
+                unvisited.push((position, message));
+            }
+        }
+        positions
+    }
+
     pub fn has_top_level_field(&self, name: &str) -> bool {
         let mut messages = self.main_file().body.all(Keyword::Message);
         messages.any(|message| message.fields_with_oneof().any(|(field, _)| field.name == name))

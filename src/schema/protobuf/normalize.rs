@@ -1,5 +1,5 @@
 //! Rewrites a file so that its text and its descriptor print the same. Messages keep their order, since records name
-//! a message by its position.
+//! a message by its position. But as in Confluent's registry, those behind a map's entry move up.
 
 use std::sync::Arc;
 

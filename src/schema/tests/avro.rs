@@ -35,6 +35,22 @@ fn a_reference_stays_a_name_until_it_is_resolved() {
 }
 
 #[test]
+fn references_may_define_a_type_twice_only_if_its_bytes_mean_the_same() {
+    let holder = |name: &str, doc: &str, [first, second]: [&str; 2]| {
+        let fields = format!("{{'name':'{first}','type':'long'}},{{'name':'{second}','type':['null','Money']}}");
+        let money = format!("{{'type':'record','name':'Money','doc':'{doc}','fields':[{fields}]}}");
+        format!("{{'type':'record','name':'{name}','fields':[{{'name':'m','type':{money}}}]}}")
+    };
+    let text = record("{'name':'a','type':'A'},{'name':'b','type':'B'}");
+    let with = |names| {
+        let (a, b) = (holder("A", "old", ["units", "cents"]), holder("B", "new", names));
+        try_parse(Format::Avro, &text, &[("A", &a), ("B", &b)])
+    };
+    assert!(with(["units", "cents"]).is_ok());
+    assert_says(with(["cents", "units"]), "'Money' has two different definitions");
+}
+
+#[test]
 fn invalid_schemas_are_refused_but_stored_names_are_not() {
     let bad_name = record("{'name':'a-b','type':'int'}");
     for (text, words) in [
