@@ -3,10 +3,12 @@
 use kafka_protocol::ResponseError;
 use std::sync::Arc;
 use std::time::Duration;
+use uuid::Uuid;
 
 use super::GroupCoordinator;
 use super::kinds::{GroupKind, GroupState};
 use super::shard::GroupShard;
+use crate::cluster::MetadataImage;
 
 /// Maximum time per partition. A scrape must not wait for a coordinator that is stuck.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -51,7 +53,9 @@ pub struct Survey {
 }
 
 impl GroupShard {
-    pub(super) fn survey(&self) -> Vec<SurveyedGroup> {
+    pub(super) fn survey(&self, image: &MetadataImage) -> Vec<SurveyedGroup> {
+        // As for OffsetFetch, the offset of a deleted topic says nothing about a new one with its name.
+        let is_of_other = |topic: &str, id: &Uuid| !id.is_nil() && image.topic_id(topic).is_some_and(|now| now != *id);
         self.each_group()
             .filter(|(group, _)| !self.is_loss_mark(group.id()))
             .map(|(group, offsets)| SurveyedGroup {
@@ -64,7 +68,8 @@ impl GroupShard {
                     .into_iter()
                     .flatten()
                     .map(|(topic, partitions)| {
-                        let committed = partitions.iter().map(|(partition, entry)| CommittedAt {
+                        let own = partitions.iter().filter(|(_, entry)| !is_of_other(topic, &entry.value.topic_id));
+                        let committed = own.map(|(partition, entry)| CommittedAt {
                             partition: *partition,
                             offset: entry.value.offset,
                             finished: 0,
@@ -83,7 +88,8 @@ impl GroupCoordinator {
     pub async fn survey(&self) -> Survey {
         let mut survey = Survey::default();
         for partition in self.runtime.partitions() {
-            match tokio::time::timeout(PATIENCE, self.read(partition, GroupShard::survey)).await {
+            let image = Arc::clone(&self.environment.topics().image);
+            match tokio::time::timeout(PATIENCE, self.read(partition, move |shard| shard.survey(&image))).await {
                 Ok(Ok(groups)) => survey.groups.extend(groups),
                 // Another broker has become the leader meanwhile.
                 Ok(Err(ResponseError::NotCoordinator)) if !self.runtime.partitions().contains(&partition) => {}

@@ -199,6 +199,8 @@ async fn a_late_cleanup_of_a_deleted_topic_keeps_a_pending_offset_of_the_new_one
         let asked = vec![FetchTopic { name: "topic".into(), topic_id, partitions: vec![0] }];
         let found = world.coordinator.fetch_offsets(GROUP, FetchRequest::from_outside(Some(asked), true)).await;
         assert_eq!(found.unwrap()[0].partitions[0].offset, expected);
+        let surveyed = world.coordinator.survey().await.groups.remove(0).offsets.remove(0).1;
+        assert_eq!(surveyed.first().map_or(-1, |committed| committed.offset), expected, "for the lag");
 
         tokio::time::sleep(Duration::from_secs(3600)).await;
         assert_eq!(read(&world, true).await, Ok(-1), "the old offset goes afterwards");
