@@ -70,7 +70,8 @@ impl Trace {
         let last_marker = log.last_marker(producer_id)?;
         // The log lets no such batch raise the epoch of these entries.
         let is_transactional = entry.coordinator_epoch >= 0 || entry.current_txn_first_offset.is_some();
-        let proven_epoch = is_transactional.then_some(entry.producer_epoch);
+        // After a truncation or an emptied marker, nothing shows where the epoch came from. A needless fence loses nothing.
+        let proven_epoch = (is_transactional || entry.batches.is_empty()).then_some(entry.producer_epoch);
         let Some(producer_epoch) = proven_epoch.or(last_marker.map(|marker| marker.producer_epoch)) else {
             return Ok(None);
         };
