@@ -23,6 +23,7 @@ def test_what_cannot_start_fails_the_check_and_leaves_nothing(tmp_path: pathlib.
         for changes, cause, code in [
             ({"listener.security.protocol.map": with_tls, "ssl.keystore.location": f"{tmp_path}/none.jks"}, "listener USERS", 1),
             ({"listener.name.users.scram-sha-256.connections.max.reauth.ms": "soon"}, "listener USERS", 1),
+            ({"scram-sha-256.connections.max.reauth.ms": "0"}, "Kafka has ignored", 1),
             ({"metrics.address": f"127.0.0.1:{taken.getsockname()[1]}"}, "is taken", 1),
             ({"ottla.bootstrap.file": str(topics)}, "retention.ms", 2),
             ({"ottla.bucket.url": f"file://{topics}/bucket"}, "ottla.bucket.url", 2),

@@ -6,9 +6,16 @@ use crate::config::BrokerConfig;
 use crate::config::broker::broker_key;
 use crate::config::key::Effect;
 
-/// Tries what a node does with its configuration, and returns why it would not start. A broker that runs in the folders
-/// may still have the ports.
-pub type Rehearse = fn(config: &BrokerConfig, broker_runs: bool) -> Vec<String>;
+/// Tries what a node does with its configuration, and returns why it would not start.
+pub type Rehearse = fn(config: &BrokerConfig, start: NextStart) -> Vec<String>;
+
+#[derive(Clone, Copy)]
+pub struct NextStart {
+    /// Whether Kafka has run last in the folders.
+    pub adopts: bool,
+    /// A broker that runs in the folders may still have the ports.
+    pub broker_runs: bool,
+}
 
 const TO_CHANGE: &str = "To change in the configuration:";
 
@@ -31,7 +38,7 @@ pub fn check(config: &BrokerConfig, rehearse: Option<Rehearse>, say: Say) -> Res
     let starting = met.as_ref().unwrap_or(config);
     let mut demands = plan.demands(starting);
     if let Some(rehearse) = rehearse {
-        demands.extend(rehearse(starting, lock_all(&folders).is_err()));
+        demands.extend(rehearse(starting, NextStart { adopts: true, broker_runs: lock_all(&folders).is_err() }));
     }
 
     let mut lines = vec![format!("{}.", plan.origin())];
@@ -65,7 +72,7 @@ fn check_adopted(
     let mut demands = Vec::new();
     if let Some(rehearse) = rehearse {
         demands.extend(states(folders)?.iter().find_map(|state| state.guards.missing_in(config)));
-        demands.extend(rehearse(config, lock_all(folders).is_err()));
+        demands.extend(rehearse(config, NextStart { adopts: false, broker_runs: lock_all(folders).is_err() }));
     }
 
     let mut lines = vec![

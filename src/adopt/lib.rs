@@ -37,7 +37,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 pub use borrowed::restore_borrowed;
-pub use check::{Rehearse, check};
+pub use check::{NextStart, Rehearse, check};
 pub use folder::Folder;
 use plan::Plan;
 pub use start::Adopted;

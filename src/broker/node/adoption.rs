@@ -80,7 +80,8 @@ pub(super) async fn prepare(config: &Arc<BrokerConfig>) -> Result<Arc<Adopted>, 
 
     let asked = Arc::clone(config);
     let is_pending = blocking(move || Adopted::is_pending(&asked)).await?;
-    if is_pending && let Some(failure) = rehearsal::failures(config, false).await.into_iter().next() {
+    let start = adopt::NextStart { adopts: true, broker_runs: false };
+    if is_pending && let Some(failure) = rehearsal::failures(config, start).await.into_iter().next() {
         return Err(failure);
     }
 

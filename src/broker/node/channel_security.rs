@@ -250,10 +250,14 @@ pub async fn watch_providers(listeners: Vec<Arc<login::Rules>>) {
     futures_util::future::join_all(listeners.iter().map(|rules| rules.sasl.keep_fresh())).await;
 }
 
-fn rules(config: &BrokerConfig, keys: &Keys<'_>) -> Result<login::Rules, SaslError> {
-    let enabled: Vec<String> = config.of_listener(keys.listener, "sasl.enabled.mechanisms").unwrap_or_else(|| {
+fn enabled_mechanisms(config: &BrokerConfig, listener: &str) -> Vec<String> {
+    config.of_listener(listener, "sasl.enabled.mechanisms").unwrap_or_else(|| {
         config.value("sasl.enabled.mechanisms").and_then(Vec::<String>::from_value).unwrap_or_default()
-    });
+    })
+}
+
+fn rules(config: &BrokerConfig, keys: &Keys<'_>) -> Result<login::Rules, SaslError> {
+    let enabled = enabled_mechanisms(config, keys.listener);
     let mechanisms = enabled.iter().map(|name| Mechanism::parse(name)).collect::<Result<Vec<_>, _>>()?;
     let sasl = ServerSasl::new(&mechanisms, &|key| keys.get(key))?;
     for warning in sasl.warnings() {

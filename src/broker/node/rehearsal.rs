@@ -8,6 +8,7 @@ use std::path::Path;
 
 use super::channel_security::{ChannelSecurity, ignored_keys};
 use super::{NodeError, backups, bootstrap, bucket, endpoints, logging};
+use crate::adopt::NextStart;
 use crate::config::kafka_folder::{KafkaIdentity, configured, is_home};
 use crate::config::meta_properties::{self, MetaError};
 use crate::config::topic::topic_key;
@@ -17,21 +18,21 @@ use crate::net::settings::NetSettings;
 use crate::web;
 
 /// See [`crate::adopt::Rehearse`]. Blocks.
-pub fn rehearse(config: &BrokerConfig, broker_runs: bool) -> Vec<String> {
+pub fn rehearse(config: &BrokerConfig, start: NextStart) -> Vec<String> {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime.block_on(failures(config, broker_runs)).iter().map(ToString::to_string).collect(),
+        Ok(runtime) => runtime.block_on(failures(config, start)).iter().map(ToString::to_string).collect(),
         Err(error) => vec![format!("cannot try the configuration: {error}")],
     }
 }
 
-pub(super) async fn failures(config: &BrokerConfig, broker_runs: bool) -> Vec<NodeError> {
+pub(super) async fn failures(config: &BrokerConfig, NextStart { adopts, broker_runs }: NextStart) -> Vec<NodeError> {
     let steps = [
         logging::first_levels().map(drop).map_err(NodeError::from),
         backups::left_out(config).map(drop).map_err(NodeError::from),
         declared_topics(config).map_err(NodeError::from),
         directories(config),
         listeners(config, broker_runs),
-        ignored_keys::check(config).map_err(NodeError::from),
+        if adopts { ignored_keys::check(config).map_err(NodeError::from) } else { Ok(()) },
     ];
     let mut failures: Vec<NodeError> = steps.into_iter().filter_map(Result::err).collect();
     failures.extend(http_ports(config, broker_runs).await.err());

@@ -1,10 +1,10 @@
 //! Keys for logins that Kafka ignores, and that Ottla has read since 0.2.0. A leftover one must not admit clients after a swap.
 
+use super::{ChannelSecurityError, enabled_mechanisms};
+use crate::adopt::meeting;
 use crate::config::BrokerConfig;
 use crate::config::listener::Listener;
-use crate::security::sasl::{Mechanism, SaslError};
-
-use super::ChannelSecurityError;
+use crate::security::sasl::SaslError;
 
 const KERBEROS_RULES: &str = "sasl.kerberos.principal.to.local.rules";
 
@@ -14,7 +14,9 @@ const KERBEROS_RULES: &str = "sasl.kerberos.principal.to.local.rules";
 /// The first key that only Ottla would use.
 pub fn check(config: &BrokerConfig) -> Result<(), ChannelSecurityError> {
     let listeners = config.listeners.broker.iter().chain(&config.listeners.controller);
-    for Listener { name, .. } in listeners.filter(|listener| listener.protocol.has_login()) {
+    // Ottla adds the other one, with the keys of the listener between brokers.
+    let of_kafka = listeners.filter(|listener| listener.name != meeting::LISTENER);
+    for Listener { name, .. } in of_kafka.filter(|listener| listener.protocol.has_login()) {
         if let Some(why) = without_listener(config, name).or_else(|| rules_with_mechanism(config, name)) {
             return Err(ChannelSecurityError::Sasl { listener: name.clone(), source: SaslError::Configuration(why) });
         }
@@ -22,12 +24,15 @@ pub fn check(config: &BrokerConfig) -> Result<(), ChannelSecurityError> {
     Ok(())
 }
 
+fn is_enabled(config: &BrokerConfig, listener: &str, mechanism: &str) -> bool {
+    enabled_mechanisms(config, listener).iter().any(|enabled| enabled.to_lowercase() == mechanism)
+}
+
 /// Kafka reads `MECHANISM.KEY` only behind a listener's name.
 fn without_listener(config: &BrokerConfig, listener: &str) -> Option<String> {
     let is_of_mechanism = |key: &&str| {
         let (mechanism, rest) = key.split_once('.').unwrap_or_default();
-        Mechanism::parse(&mechanism.to_uppercase()).is_ok()
-            && (rest.starts_with("sasl.") || rest.starts_with("connections."))
+        (rest.starts_with("sasl.") || rest.starts_with("connections.")) && is_enabled(config, listener, mechanism)
     };
     let mut keys = config.static_settings().entries().map(|(key, ..)| key).filter(is_of_mechanism);
     let key = keys.find(|key| config.own_text_of_listener(listener, key).is_none())?;
@@ -39,7 +44,8 @@ fn without_listener(config: &BrokerConfig, listener: &str) -> Option<String> {
 }
 
 fn rules_with_mechanism(config: &BrokerConfig, listener: &str) -> Option<String> {
-    let ignored = config.own_text_of_listener(listener, &format!("gssapi.{KERBEROS_RULES}"))?;
+    let ignored = config.own_text_of_listener(listener, &format!("gssapi.{KERBEROS_RULES}"));
+    let ignored = ignored.filter(|_| is_enabled(config, listener, "gssapi"))?;
     let used = config.text_of_listener(listener, KERBEROS_RULES).unwrap_or("DEFAULT");
 
     let prefix = format!("listener.name.{}", listener.to_lowercase());
@@ -54,7 +60,8 @@ mod tests {
     use crate::config::fixtures::broker;
 
     fn is_refused(more: &[(&str, &str)]) -> bool {
-        let listeners = [("listeners", "PLAINTEXT://:1,SASL_PLAINTEXT://:2")];
+        let listeners =
+            [("listeners", "PLAINTEXT://:1,SASL_PLAINTEXT://:2"), ("sasl.enabled.mechanisms", "PLAIN,GSSAPI")];
         check(&broker(&[&listeners, more].concat()).unwrap()).is_err()
     }
 
@@ -62,7 +69,8 @@ mod tests {
     fn a_key_of_a_mechanism_needs_its_listener() {
         let leftover = ("plain.sasl.jaas.config", "old");
         let own = ("listener.name.sasl_plaintext.plain.sasl.jaas.config", "new");
-        assert!(is_refused(&[leftover]) && is_refused(&[("scram-sha-256.connections.max.reauth.ms", "0")]));
+        assert!(is_refused(&[leftover]) && is_refused(&[("plain.connections.max.reauth.ms", "0")]));
+        assert!(!is_refused(&[("scram-sha-256.sasl.jaas.config", "of a mechanism that is off")]));
         assert!(!is_refused(&[own]) && !is_refused(&[leftover, own]));
     }
 
