@@ -332,12 +332,15 @@ fn report_lost_end(path: &Path, end_before: Option<u64>) -> bool {
 
 fn check(path: &Path, is_only_for_metadata: bool) -> Result<u8, String> {
     let files_code = check_backup_files(path);
-    let has_metadata = path.join(QUORUM).may_be_there();
-    let has_only_metadata = has_metadata && (is_only_for_metadata || is_backup_without_records(path));
+    let records_code = if is_only_for_metadata || is_backup_without_records(path) {
+        println!("{}: this directory is for metadata, and has no records", path.display());
+        Ok(0)
+    } else {
+        check_records(path)
+    };
 
-    let records_code = if has_only_metadata { 0 } else { check_records(path)? };
-    let metadata_code = if has_metadata { check_metadata(path) } else { 0 };
-    Ok(files_code.max(records_code).max(metadata_code))
+    let metadata_code = if path.join(QUORUM).may_be_there() { check_metadata(path) } else { 0 };
+    Ok(files_code.max(records_code?).max(metadata_code))
 }
 
 /// Whether it is the backup of a `metadata.log.dir` of its own. Only the list of its files proves that no records are lost.
