@@ -117,7 +117,7 @@ impl DeadLetters {
             max_batch_bytes,
             batch: BatchBuilder::default(),
             descriptions: (copies && self.validates_schemas(route.topic)).then(BatchBuilder::default),
-            held: None,
+            held: Vec::new(),
             closed: None,
             postponed_from: None,
         };
@@ -312,8 +312,8 @@ struct Post<'a> {
     batch: BatchBuilder,
     /// The same letters without keys and values, for a topic whose schemas may refuse those.
     descriptions: Option<BatchBuilder>,
-    /// The first and last offset of the records that wait, and their number.
-    held: Option<(i64, i64, u64)>,
+    /// The offsets of the records that wait.
+    held: Vec<i64>,
     /// Why the topic could not be reached. The rest would not arrive, either.
     closed: Option<String>,
     /// If the topic is only unavailable: the first offset whose letter must be written again.
@@ -420,8 +420,7 @@ impl Post<'_> {
                 letter::add(descriptions, most, &self.origin, letter, None, now_ms);
             }
         }
-        let (first, _, count) = self.held.unwrap_or((offset, offset, 0));
-        self.held = Some((first, offset, count + 1));
+        self.held.push(offset);
     }
 
     /// For a copy that is longer than a batch may be. Returns whether it has arrived.
@@ -460,34 +459,27 @@ impl Post<'_> {
     }
 
     /// The topic may refuse a batch for one of its letters, such as one without a key or a schema. This sends each on
-    /// its own, and takes those that arrive from `unsent`.
-    async fn send_singly(
-        &self,
-        batch: &BytesMut,
-        descriptions: Option<BatchBuilder>,
-        unsent: &mut u64,
-    ) -> Result<(), Fault> {
-        let refused = |error: BatchError| Fault::Refused(error.to_string());
-        let descriptions = descriptions.map(|all| letter::split(&all.build()?)).transpose().map_err(refused)?;
-        let descriptions = descriptions.unwrap_or_default();
+    /// its own, so a pause in between repeats none.
+    async fn send_singly(&mut self, offsets: &[i64], batch: &BytesMut, descriptions: Option<BatchBuilder>) {
+        let descriptions = descriptions.and_then(|all| letter::split(&all.build().ok()?).ok()).unwrap_or_default();
+        let singles = match letter::split(batch) {
+            Ok(singles) => singles,
+            Err(error) => return self.settle(offsets, Err(Fault::Refused(error.to_string()))),
+        };
 
-        let mut sent = Ok(());
-        for (place, single) in letter::split(batch).map_err(refused)?.iter().enumerate() {
-            match self.send_or_describe(single, descriptions.get(place)).await {
-                Ok(()) => {
-                    *unsent -= 1;
-                    self.office.metrics.letters_written(&self.id.group_id, 1);
-                }
-                refused @ Err(Fault::Refused(_)) => sent = refused,
-                closed => return closed,
+        for (place, single) in singles.iter().enumerate() {
+            let sent = self.send_or_describe(single, descriptions.get(place)).await;
+            let rest = offsets.get(place..).unwrap_or_default();
+            if matches!(sent, Err(Fault::Passing(_) | Fault::Unusable(_))) {
+                return self.settle(rest, sent);
             }
+            self.settle(rest.get(..1).unwrap_or_default(), sent);
         }
-        sent
     }
 
     async fn send(&mut self) {
-        let Some((first_offset, last_offset, mut count)) = self.held.take() else { return };
-        if self.postponed_from.is_some() {
+        let offsets = std::mem::take(&mut self.held);
+        if offsets.is_empty() || self.postponed_from.is_some() {
             return;
         }
 
@@ -495,11 +487,20 @@ impl Post<'_> {
         let sent = match (&self.closed, std::mem::take(&mut self.batch).build()) {
             (Some(reason), _) => Err(Fault::Refused(reason.clone())),
             (None, Ok(batch)) => match self.office.send(self.id, self.route, &batch).await {
-                Err(Fault::Refused(_)) if self.route.copies => self.send_singly(&batch, descriptions, &mut count).await,
+                Err(Fault::Refused(_)) if self.route.copies && (offsets.len() > 1 || descriptions.is_some()) => {
+                    return self.send_singly(&offsets, &batch, descriptions).await;
+                }
                 sent => sent,
             },
             (None, Err(error)) => Err(Fault::Refused(error.to_string())),
         };
+        self.settle(&offsets, sent);
+    }
+
+    /// Notes what has become of the letters for these offsets.
+    fn settle(&mut self, offsets: &[i64], sent: Result<(), Fault>) {
+        let (Some(&first_offset), Some(&last_offset)) = (offsets.first(), offsets.last()) else { return };
+        let count = offsets.len() as u64;
         let reason = match sent {
             Ok(()) => return self.office.metrics.letters_written(&self.id.group_id, count),
             Err(Fault::Refused(reason)) => reason,
@@ -581,18 +582,18 @@ mod tests {
             max_batch_bytes: 1 << 20,
             batch: BatchBuilder::default(),
             descriptions: None,
-            held: None,
+            held: Vec::new(),
             closed: None,
             postponed_from: None,
         };
         let letters = Letters { first_offset: 0, last_offset: 0, deliveries: 1, cause: Cause::Rejected };
         post.put_copies(&source, 0, &letters).await.unwrap();
-        assert_eq!(post.held.take(), Some((0, 0, 1)));
+        assert_eq!(std::mem::take(&mut post.held), [0]);
 
         // It leads again, but another leader may have replaced the record in between.
         broker.elect(&[1], 2);
         let copied = post.put_copies(&source, 0, &letters).await;
         assert!(matches!(copied, Err(ReplicaError::FencedLeaderEpoch { got: 0, current: 2 })), "{copied:?}");
-        assert_eq!(post.held, None);
+        assert!(post.held.is_empty());
     }
 }
