@@ -54,7 +54,9 @@ impl Parser {
 /// A schema from a request, in the form in which it is stored and compared.
 pub struct Candidate {
     pub content: Content,
+    /// The text as it was sent.
     pub parsed: Schema,
+    pub is_normalized: bool,
 }
 
 impl Candidate {
@@ -80,7 +82,7 @@ impl Candidate {
         } else {
             parsed.canonical().clone_into(&mut content.text);
         }
-        Ok(Self { content, parsed })
+        Ok(Self { content, parsed, is_normalized: normalize })
     }
 }
 

@@ -247,9 +247,9 @@ impl Schema {
     }
 
     /// Where Protobuf's messages are. A record names its message by that, and [`Self::normalized`] can change it.
-    pub fn message_positions(&self) -> Vec<Vec<usize>> {
+    pub fn message_positions(&self, is_normalized: bool) -> Vec<Vec<usize>> {
         match &self.parsed {
-            Parsed::Protobuf(schema) => schema.message_positions(),
+            Parsed::Protobuf(schema) => schema.message_positions(is_normalized),
             Parsed::Avro(_) | Parsed::Json(_) => Vec::new(),
         }
     }

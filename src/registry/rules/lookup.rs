@@ -67,7 +67,7 @@ impl<'a> Rules<'a> {
         latest_first().find(|version| version.schema.content == *new).or_else(|| {
             let mut similar = latest_first().filter(|version| differs_only_in_text(new, version)).peekable();
             similar.peek()?;
-            let wanted = fingerprint(&candidate.parsed, &new.text)?;
+            let wanted = fingerprint(&candidate.parsed, &new.text);
             let same = similar.clone().find(|version| self.fingerprint_of(version) == Some(wanted));
             same.or_else(|| self.matching_rewritten(candidate, similar))
         })
@@ -82,9 +82,9 @@ impl<'a> Rules<'a> {
         let mut rewritten = versions.filter(|version| version.is_rewritten).peekable();
         rewritten.peek()?;
 
-        let wanted = loose_fingerprint(&candidate.parsed)?;
+        let wanted = loose_fingerprint(&candidate.parsed, candidate.is_normalized)?;
         rewritten.find(|version| {
-            let compute = || loose_fingerprint(&*self.parser.stored(self.state, version).ok()?);
+            let compute = || loose_fingerprint(&*self.parser.stored(self.state, version).ok()?, false);
             *version.schema.loose_fingerprint.get_or_init(compute) == Some(wanted)
         })
     }
@@ -92,26 +92,27 @@ impl<'a> Rules<'a> {
     fn fingerprint_of(self, version: &Version) -> Option<u64> {
         *version.schema.fingerprint.get_or_init(|| {
             let parsed = self.parser.stored(self.state, version).ok()?;
-            fingerprint(&parsed, parsed.canonical())
+            Some(fingerprint(&parsed, parsed.canonical()))
         })
     }
 }
 
 /// Equal for texts that count as one schema. Another registry may have stored a text that is not canonical. And an
 /// Avro schema is the same with its references inlined, or with its properties in another order.
-fn fingerprint(parsed: &Schema, text: &str) -> Option<u64> {
+fn fingerprint(parsed: &Schema, text: &str) -> u64 {
     if parsed.format() != Format::Avro {
-        return Some(HASHER.hash_one(text));
+        return HASHER.hash_one(text);
     }
-    let resolved = parsed.formatted("resolved").ok()?;
-    Some(HASHER.hash_one(serde_json::from_str::<Value>(&resolved).map_or(resolved, |sorted| sorted.to_string())))
+    // An older version has taken references that define a type in two ways. No text without references is the same.
+    let resolved = parsed.formatted("resolved").unwrap_or_else(|_| parsed.canonical().to_owned());
+    HASHER.hash_one(serde_json::from_str::<Value>(&resolved).map_or(resolved, |sorted| sorted.to_string()))
 }
 
 /// Equal for texts that `normalize=true` makes equal, if records name the same messages in both. In JSON, `1.50` is also `1.5`, as Karapace stores it.
-fn loose_fingerprint(parsed: &Schema) -> Option<u64> {
+fn loose_fingerprint(parsed: &Schema, is_normalized: bool) -> Option<u64> {
     let normalized = parsed.normalized().ok()?;
     let text = serde_json::from_str::<Value>(&normalized).map_or(normalized, |json| json.to_string());
-    Some(HASHER.hash_one((text, parsed.message_positions())))
+    Some(HASHER.hash_one((text, parsed.message_positions(is_normalized))))
 }
 
 fn differs_only_in_text(new: &Content, version: &Version) -> bool {

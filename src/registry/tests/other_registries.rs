@@ -253,7 +253,9 @@ fn a_rewritten_schema_is_not_found_if_its_messages_have_other_indexes() {
     let file = |body: &str| format!("syntax = \"proto3\"; message Events {{ {body} }}");
     let stored = json!(file(&format!("map<string, string> tags = 1; {paid}")));
 
-    for (nested, wanted) in [([paid, entry], (7, 1)), ([entry, paid], (8, 2))] {
+    for (nested, normalize, wanted) in
+        [([paid, entry], false, (7, 1)), ([entry, paid], false, (8, 2)), ([entry, paid], true, (7, 1))]
+    {
         let key = r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#;
         let value = format!(
             r#"{{"subject":"a","version":1,"id":7,"schema":{stored},"deleted":false,"schemaType":"PROTOBUF"}}"#
@@ -262,6 +264,33 @@ fn a_rewritten_schema_is_not_found_if_its_messages_have_other_indexes() {
         registry.append(vec![CoordinatorRecord { key: key.into(), value: Some(value.into()) }]);
 
         let sent = file(&format!("repeated TagsEntry tags = 1; {}", nested.join(" ")));
-        assert_eq!(registry.register("a", json!({ "schema": sent, "schemaType": "PROTOBUF" })), Ok(wanted));
+        let schema = serde_json::from_value(json!({ "schema": sent, "schemaType": "PROTOBUF" })).unwrap();
+        let offer = Offer { subject: "a".into(), schema, normalize, force: false };
+        assert_eq!(registry.change(&Change::Register(Box::new(offer))), Ok(json!(wanted)));
     }
+}
+
+#[test]
+fn a_stored_schema_with_two_definitions_of_a_type_keeps_its_id() {
+    let record = |name: &str, types: &[Value]| {
+        let fields = (0..).zip(types).map(|(number, kind)| json!({ "name": format!("f{number}"), "type": kind }));
+        json!({ "type": "record", "name": name, "fields": fields.collect::<Vec<_>>() })
+    };
+    let mut registry = Registry::default();
+    for (name, kind) in [("A", "int"), ("B", "long")] {
+        let schema = record(name, &[record("Money", &[json!(kind)])]);
+        registry.register(name, json!({ "schema": schema.to_string() })).unwrap();
+    }
+
+    // The spaces make it differ from the canonical text.
+    let text = format!("{:#}", record("Both", &[json!("A"), json!("B")]));
+    let references = ["A", "B"].map(|name| json!({ "name": name, "subject": name, "version": 1 }));
+    let sent = json!({ "schema": text, "references": references });
+    assert!(registry.register("both", sent.clone()).is_err());
+
+    let key = r#"{"keytype":"SCHEMA","subject":"both","version":1,"magic":1}"#;
+    let value =
+        json!({ "subject": "both", "version": 1, "id": 7, "schema": text, "references": references, "deleted": false });
+    registry.append(vec![CoordinatorRecord { key: key.into(), value: Some(value.to_string().into()) }]);
+    assert_eq!(registry.register("both", sent), Ok((7, 1)));
 }

@@ -1,6 +1,6 @@
 //! Prints a schema as Java's `Schema.toString` does. That is not Avro's Parsing Canonical Form, which drops defaults.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use indexmap::IndexSet;
 
@@ -20,7 +20,8 @@ pub enum Style {
 
 impl Avro {
     pub fn print(&self, style: Style) -> Result<String, SchemaError> {
-        let mut printer = Printer { avro: self, style, defined: HashMap::new(), budget: Budget::for_schema() };
+        let mut printer =
+            Printer { avro: self, style, defined: HashMap::new(), alike: HashSet::new(), budget: Budget::for_schema() };
         Ok(printer.any_type(self.root, "", 0)?.to_string())
     }
 }
@@ -29,6 +30,7 @@ struct Printer<'a> {
     avro: &'a Avro,
     style: Style,
     defined: HashMap<&'a str, TypeId>,
+    alike: HashSet<(TypeId, TypeId)>,
     budget: Budget,
 }
 
@@ -39,12 +41,11 @@ fn put(object: &mut Object, key: &str, value: Option<impl Into<Json>>) {
 impl<'a> Printer<'a> {
     /// Returns whether this is the first use of the name. A text can define it only once.
     fn define(&mut self, name: &'a str, id: TypeId) -> Result<bool, SchemaError> {
-        match self.defined.insert(name, id) {
-            Some(before) if !self.avro.has_same_shape(before, id) => {
-                Err(invalid(format!("the type '{name}' has two different definitions: refer to one version of it")))
-            }
-            before => Ok(before.is_none()),
+        let Some(first) = self.defined.get(name) else { return Ok(self.defined.insert(name, id).is_none()) };
+        if !self.avro.has_same_shape((*first, id), &mut self.alike, &mut self.budget)? {
+            return Err(invalid(format!("the type '{name}' has two different definitions: keep only one")));
         }
+        Ok(false)
     }
 
     /// `depth` counts the levels of JSON, as the parser does.

@@ -3,13 +3,21 @@
 use std::collections::HashSet;
 
 use super::{Avro, Kind, TypeId};
+use crate::SchemaError;
+use crate::limits::Budget;
 
 impl Avro {
-    /// Whether the same bytes mean the same value for both types.
-    pub(super) fn has_same_shape(&self, one: TypeId, other: TypeId) -> bool {
-        let mut seen = HashSet::new();
-        let mut pairs = vec![(one, other)];
+    /// Whether the same bytes mean the same value for both types. `seen` has the pairs that are known to be alike, and
+    /// is of no use after a `false`.
+    pub(super) fn has_same_shape(
+        &self,
+        pair: (TypeId, TypeId),
+        seen: &mut HashSet<(TypeId, TypeId)>,
+        budget: &mut Budget,
+    ) -> Result<bool, SchemaError> {
+        let mut pairs = vec![pair];
         while let Some(pair) = pairs.pop() {
+            budget.spend(1)?;
             if pair.0 == pair.1 || !seen.insert(pair) {
                 continue;
             }
@@ -34,9 +42,9 @@ impl Avro {
             let means_alike =
                 ["logicalType", "scale"].iter().all(|key| one.properties.get(*key) == other.properties.get(*key));
             if !is_alike || !means_alike || one.name() != other.name() {
-                return false;
+                return Ok(false);
             }
         }
-        true
+        Ok(true)
     }
 }

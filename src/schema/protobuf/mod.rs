@@ -92,11 +92,12 @@ impl Protobuf {
     }
 
     /// The message indexes of each message. A map's entry has none of its own, but takes one if the text spells it out.
-    pub fn message_positions(&self) -> Vec<Vec<usize>> {
+    pub fn message_positions(&self, is_normalized: bool) -> Vec<Vec<usize>> {
         let mut positions = Vec::new();
         let mut unvisited = vec![(Vec::new(), &self.main_file().body)];
         while let Some((outer, block)) = unvisited.pop() {
-            for (index, message) in block.all(Keyword::Message).enumerate().filter(|(_, it)| it.map_entry().is_none()) {
+            let counted = block.all(Keyword::Message).filter(|it| !is_normalized || it.map_entry().is_none());
+            for (index, message) in counted.enumerate().filter(|(_, it)| it.map_entry().is_none()) {
                 let position = [outer.as_slice(), &[index]].concat();
                 positions.push(position.clone());
                 unvisited.push((position, message));
