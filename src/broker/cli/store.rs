@@ -351,7 +351,7 @@ fn is_backup_without_records(path: &Path) -> bool {
 
 fn check_metadata(path: &Path) -> u8 {
     let Err(error) = quorum_storage::check(&path.join(QUORUM)) else {
-        println!("{}: the metadata are intact", path.display());
+        println!("{}: the metadata have no damage", path.display());
         return 0;
     };
 
