@@ -65,12 +65,13 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    /// `None` if only batches outside transactions have this id. Any writer can give them any id and epoch.
+    /// `None` if the epoch surely comes from a batch outside a transaction. Any writer can give that any id and epoch.
     fn of(log: &PartitionLog, producer_id: i64, entry: &ProducerEntry) -> Result<Option<Self>, LogError> {
         let last_marker = log.last_marker(producer_id)?;
         // The log lets no such batch raise the epoch of these entries.
         let is_transactional = entry.coordinator_epoch >= 0 || entry.current_txn_first_offset.is_some();
-        // After a truncation or an emptied marker, nothing shows where the epoch came from. A needless fence loses nothing.
+        // After a truncation or an emptied marker, nothing shows where the epoch came from. It counts then: a needless
+        // fence leaves an open transaction to a person, but a missing one could commit a part of it.
         let proven_epoch = (is_transactional || entry.batches.is_empty()).then_some(entry.producer_epoch);
         let Some(producer_epoch) = proven_epoch.or(last_marker.map(|marker| marker.producer_epoch)) else {
             return Ok(None);
