@@ -383,6 +383,8 @@ async fn add(parsed: &Parsed, client: &Client, terminal: &mut Terminal) -> Resul
         ));
     }
     for (resource, mut entries) in wanted {
+        // The cluster of `--idempotent` has a literal name, whatever the other resources have.
+        let pattern_type = if resource.kind == ResourceType::Cluster { PatternType::Literal } else { pattern_type };
         let there = find(client, Some(&resource)).await?;
         for entry in there.into_iter().flat_map(|(_, entries)| entries) {
             if entries.remove(&entry) {
