@@ -138,7 +138,7 @@ def test_a_refused_dead_letter_does_not_take_the_others_of_its_batch_along(folde
         with rejected_afterwards(site):
             pass
         check_letters(letters, [0, 2])
-        eventually("the log names the other one", lambda: "last_offset=2 count=1" in site.node.log)
+        eventually("the log names the other one", lambda: "first_offset=1 last_offset=1 count=1" in site.node.log)
 
 
 def test_large_records_and_batches_are_copied_if_they_fit_when_compressed(folder: FolderStore) -> None:

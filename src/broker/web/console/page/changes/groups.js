@@ -17,7 +17,8 @@ const planReset = (group, reset) =>
   planned("POST groups/{group}/offsets", { group }, reset, {
     exactly: ({ positions, topic_ids, effects }) => {
       // A node of 0.2.0 names no ids, and refuses this field.
-      const committed = topic_ids && positions?.map((one, at) => ({ ...one, offset: Number(effects[at].before ?? -1) }));
+      const committed =
+        topic_ids && positions?.map((one, at) => ({ ...one, offset: Number(effects[at].before ?? -1) }));
       return { to: "positions", positions, topic_ids, committed };
     },
   });
