@@ -105,7 +105,7 @@ fn passwords(
                 }
                 // The quorum may still make this change, but nobody sends the next.
                 Err(fault) if has_several && fault.kind == FaultKind::Unavailable => {
-                    fault.message += ". Repeat the change, even if one mechanism shows it: the old password still works with the other";
+                    fault.message += ". Repeat the change, even if one mechanism shows it: the old password may still work with the other";
                 }
                 _ => {}
             }

@@ -276,7 +276,7 @@ impl Offsets {
         self.of_gone(|topic, topic_id| ids.get(topic).is_some_and(|ids| topic_id.is_nil() || ids.contains(topic_id)))
     }
 
-    /// Those that [`Self::of_topics`] has left for the sake of a transaction.
+    /// The offsets of deleted topics that an earlier cleanup has kept, because a transaction was open on their key.
     pub fn of_deleted_ids(&self, image: &MetadataImage) -> Vec<OffsetKey> {
         // With an older format, a topic that this image does not know yet would count as deleted.
         self.of_gone(|_, topic_id| image.verifies_drops() && image.was_deleted(topic_id))

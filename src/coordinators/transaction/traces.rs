@@ -177,7 +177,8 @@ pub fn is_inherited(partition: &Partition, producer_id: i64) -> bool {
 
 /// Whether the marker is for a later transaction than the one whose records have `open_epoch`.
 fn skips_epoch(marker: &EndMarker, open_epoch: i16) -> bool {
-    // That fences a producer after a repair. A commit with the highest epoch is only the last one of its producer id.
+    // An abort with the highest epoch fences a producer after a repair, whatever epoch it has open. A commit with that
+    // epoch is just the last transaction of its producer id.
     let is_fence = marker.producer_epoch == i16::MAX && !marker.committed;
     !is_fence && (0..marker.producer_epoch.saturating_sub(1)).contains(&open_epoch)
 }

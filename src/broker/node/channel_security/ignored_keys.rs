@@ -4,9 +4,8 @@ use super::{ChannelSecurityError, enabled_mechanisms};
 use crate::adopt::meeting;
 use crate::config::BrokerConfig;
 use crate::config::listener::Listener;
+use crate::security::kerberos::RULES_KEY;
 use crate::security::sasl::SaslError;
-
-const KERBEROS_RULES: &str = "sasl.kerberos.principal.to.local.rules";
 
 /// For the first start on Kafka's records.
 ///
@@ -14,7 +13,7 @@ const KERBEROS_RULES: &str = "sasl.kerberos.principal.to.local.rules";
 /// The first key that only Ottla would use.
 pub fn check(config: &BrokerConfig) -> Result<(), ChannelSecurityError> {
     let listeners = config.listeners.broker.iter().chain(&config.listeners.controller);
-    // Ottla adds the other one, with the keys of the listener between brokers.
+    // Kafka never had the listener that Ottla adds for the swap. It uses the keys of the inter-broker listener.
     let of_kafka = listeners.filter(|listener| listener.name != meeting::LISTENER);
     for Listener { name, .. } in of_kafka.filter(|listener| listener.protocol.has_login()) {
         if let Some(why) = without_listener(config, name).or_else(|| rules_with_mechanism(config, name)) {
@@ -44,13 +43,13 @@ fn without_listener(config: &BrokerConfig, listener: &str) -> Option<String> {
 }
 
 fn rules_with_mechanism(config: &BrokerConfig, listener: &str) -> Option<String> {
-    let ignored = config.own_text_of_listener(listener, &format!("gssapi.{KERBEROS_RULES}"));
+    let ignored = config.own_text_of_listener(listener, &format!("gssapi.{RULES_KEY}"));
     let ignored = ignored.filter(|_| is_enabled(config, listener, "gssapi"))?;
-    let used = config.text_of_listener(listener, KERBEROS_RULES).unwrap_or("DEFAULT");
+    let used = config.text_of_listener(listener, RULES_KEY).unwrap_or("DEFAULT");
 
     let prefix = format!("listener.name.{}", listener.to_lowercase());
     (ignored.trim() != used.trim()).then(|| {
-        format!("Kafka has ignored {prefix}.gssapi.{KERBEROS_RULES}, and Ottla would use it. Remove it, or name it {prefix}.{KERBEROS_RULES}")
+        format!("Kafka has ignored {prefix}.gssapi.{RULES_KEY}, and Ottla would use it. Remove it, or name it {prefix}.{RULES_KEY}")
     })
 }
 
@@ -78,6 +77,6 @@ mod tests {
     fn rules_for_kerberos_count_only_without_the_mechanism() {
         let ignored = ("listener.name.sasl_plaintext.gssapi.sasl.kerberos.principal.to.local.rules", "RULE:[1:$1]");
         assert!(is_refused(&[ignored]));
-        assert!(!is_refused(&[ignored, (KERBEROS_RULES, "RULE:[1:$1]")]));
+        assert!(!is_refused(&[ignored, (RULES_KEY, "RULE:[1:$1]")]));
     }
 }

@@ -32,7 +32,8 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// That of this run, or else of a later one. One record from the future must not make all other logs go first.
+    /// The timestamp of this run, or of a later one if this run's is in the future. Otherwise one such record would
+    /// make all other logs lose their records first.
     fn plausible_timestamp_ms(&self, position: usize) -> Option<i64> {
         let runs = self.runs.iter().skip(position).take(MOST_FUTURE_RUNS);
         runs.map(|run| run.max_timestamp_ms).find(|ms| *ms <= self.bounds.latest_plausible_ms)
