@@ -26,6 +26,7 @@ mod own_client;
 mod pages;
 mod public_api;
 mod quotas;
+mod refused_batches;
 mod retention;
 mod sasl;
 mod semantics;

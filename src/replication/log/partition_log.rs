@@ -580,6 +580,13 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// Whether a later batch of this producer would overtake the one with this sequence number.
+    pub fn awaits_sequence(&self, producer_id: i64, producer_epoch: i16, sequence: i32) -> Result<bool, LogError> {
+        let mut state = self.state.lock();
+        let known = self.loaded(&mut state)?.producers.get(producer_id);
+        Ok(known.is_none_or(|entry| entry.batches.is_empty() || entry.lacks(producer_epoch, sequence)))
+    }
+
     /// The number of known producers. 0 if the rows were never loaded.
     pub fn producer_count(&self) -> usize {
         self.state.lock().loaded.as_ref().map_or(0, |loaded| loaded.producers.count())

@@ -486,7 +486,7 @@ impl ProducerEntry {
     }
 
     /// Whether the batch with this sequence number is the first that the log does not have.
-    fn lacks(&self, producer_epoch: i16, sequence: i32) -> bool {
+    pub(super) fn lacks(&self, producer_epoch: i16, sequence: i32) -> bool {
         producer_epoch != self.producer_epoch || sequence == increment_sequence(self.last_sequence(), 1)
     }
 

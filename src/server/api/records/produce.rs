@@ -20,11 +20,12 @@ use crate::api::request::advertised;
 use crate::api::request::context::{CloseReason, Outcome, Reply, RequestContext};
 use crate::api::request::error_code::{ErrorCode, NONE};
 use crate::api::request::quotas::Used;
+use crate::api::request::refused_batches::Arrival;
 use crate::config::RecordValidation;
 use crate::config::topic::RemoteStorage;
 use crate::log::Appended;
 use crate::log::append::BatchInfo;
-use crate::log::producers::AppendOrigin;
+use crate::log::producers::{AppendOrigin, ProducerError};
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::batch_validation::{self, BatchRules, ValidBatch};
 use crate::protocol::message_set;
@@ -102,6 +103,10 @@ struct TopicStage {
 
 /// The table's handler. It works on the body's own bytes, so that records are appended without a copy.
 pub async fn handle(broker: Arc<Broker>, mut context: RequestContext, body: BytesMut) -> Outcome {
+    if context.connection.refused_batches.has_overflowed() {
+        return Err(CloseReason::TooManyRefusals);
+    }
+
     let request_bytes = body.len();
     let mut request = produce_request::decode(context.api_version, body)
         .map_err(|error| CloseReason::Malformed(error.to_string()))?;
@@ -192,10 +197,21 @@ fn refused(context: &RequestContext, topics: Vec<TopicData>, error: ResponseErro
     let stage = |topic: TopicData| {
         let subject = if topic.name.is_empty() { topic.topic_id.to_string() } else { topic.name.clone() };
         context.refused(error, &subject, &error);
+        for data in &topic.partitions {
+            let arrival = context.connection.refused_batches.arrive((&topic.name, topic.topic_id), data);
+            note_refusal(context, arrival, error);
+        }
+
         let partitions = topic.partitions.iter().map(|one| (one.index, Stage::Failed(Failure::of(error)))).collect();
         TopicStage { name: Arc::from(topic.name), id: topic.topic_id, partitions }
     };
     with_partitions.map(stage).collect()
+}
+
+fn note_refusal(context: &RequestContext, arrival: Option<Arrival<'_>>, error: ResponseError) {
+    if let Some(arrival) = arrival.filter(|_| error.is_retriable()) {
+        context.connection.refused_batches.note(arrival);
+    }
 }
 
 /// The first stage. It waits only for memory to decompress batches, if their topic requires that, and for space on a full disk.
@@ -226,6 +242,7 @@ async fn append_all(
         };
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {
+            let arrival = context.connection.refused_batches.arrive((&topic.name, topic.topic_id), &wanted);
             let stage = match known.filter(|known| known.partition(wanted.index).is_some()) {
                 None if known.is_none() && context.api_version >= TOPIC_ID_VERSION => {
                     Err(Failure::of(ResponseError::UnknownTopicId))
@@ -233,8 +250,14 @@ async fn append_all(
                 None => Err(Failure::of(ResponseError::UnknownTopicOrPartition)),
                 Some(known) => {
                     let records = wanted.records.unwrap_or_default();
-                    let target =
-                        Target { topic_id: known.id, topic: &known.name, partition: wanted.index, space_by, confirmed };
+                    let target = Target {
+                        topic_id: known.id,
+                        topic: &known.name,
+                        partition: wanted.index,
+                        space_by,
+                        confirmed,
+                        refused_sequence: arrival.and_then(|arrival| arrival.earlier_sequence()),
+                    };
                     append_one(broker, context, &target, records, acks).await
                 }
             };
@@ -242,6 +265,7 @@ async fn append_all(
                 wanted.index,
                 stage.unwrap_or_else(|failure| {
                     context.refused(failure.error, &format!("{name}-{}", wanted.index), &failure.detail);
+                    note_refusal(context, arrival, failure.error);
                     Stage::Failed(failure)
                 }),
             ));
@@ -262,6 +286,8 @@ struct Target<'a> {
     space_by: Instant,
     /// What the transaction's coordinator says.
     confirmed: &'a Confirmed,
+    /// Of an earlier batch of the same producer that this connection has refused.
+    refused_sequence: Option<i32>,
 }
 
 async fn append_one(
@@ -364,6 +390,9 @@ async fn append_valid(
         Failure { message, ..Failure::of(error) }
     })?;
     let (info, size) = (BatchInfo { guard, ..info(&valid) }, header.size_bytes());
+    if let Some(earlier) = target.refused_sequence {
+        check_not_overtaking(partition, &header, earlier)?;
+    }
     wait_for_space(broker, partition, target.space_by).await?;
     match broker.retries.condition(partition, &header) {
         None => {}
@@ -387,6 +416,16 @@ async fn append_valid(
         (TimestampType::CreateTime, None) => -1,
     };
     Ok(Stage::Appended { appended, log_append_time_ms, partition: Arc::clone(partition), wait })
+}
+
+fn check_not_overtaking(partition: &Partition, header: &BatchHeader, earlier: i32) -> Result<(), Failure> {
+    let producer_id = header.producer_id;
+    let error = match partition.log().awaits_sequence(producer_id, header.producer_epoch, earlier) {
+        Ok(false) => return Ok(()),
+        Ok(true) => ProducerError::EarlierRefused { producer_id, earlier }.into(),
+        Err(error) => error,
+    };
+    Err(replica_failure(&ReplicaError::Log(error), partition))
 }
 
 fn fenced_after_repair() -> Failure {

@@ -19,6 +19,7 @@ use super::client_software::{ClientSoftware, Counted, SoftwareCounts};
 use super::error_tally::ErrorTally;
 use super::login::Login;
 use super::quotas::Work;
+use super::refused_batches::RefusedBatches;
 use super::request_metrics::{CountedAs, ReplyClock};
 use crate::peers::leader::Caller;
 use crate::protocol::schema::ApiKey;
@@ -51,6 +52,7 @@ pub struct Connection {
     /// is set.
     pub local_address: SocketAddr,
     pub activity: Activity,
+    pub refused_batches: RefusedBatches,
     principal: ArcSwap<Principal>,
     /// Empty on a listener without SASL.
     login: OnceLock<Login>,
@@ -76,6 +78,7 @@ impl Connection {
             client_address,
             local_address,
             activity,
+            refused_batches: RefusedBatches::default(),
             principal,
             login,
             software,
@@ -290,6 +293,8 @@ pub enum CloseReason {
     /// error.
     #[error("a produce request with acks=0 failed: {0}")]
     UnacknowledgedProduceFailed(String),
+    #[error("too many batches were refused to keep the later ones in order; the producer sends them again")]
+    TooManyRefusals,
     #[error("{} came before the client has logged in; set security.protocol and sasl.mechanism in the client", api_name(*.0))]
     NotLoggedIn(i16),
     #[error("{} came in the middle of a login; after SaslHandshake, a client must send SaslAuthenticate", api_name(*.0))]

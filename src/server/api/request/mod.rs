@@ -22,6 +22,7 @@ pub mod old_clients;
 pub mod passed_on;
 pub mod producer_churn;
 pub mod quotas;
+pub mod refused_batches;
 pub mod repeats;
 pub mod reply;
 pub mod request_metrics;

@@ -1,0 +1,78 @@
+//! No batch of an idempotent producer overtakes one that was refused. librdkafka would report both as delivered.
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::produce_request::PartitionProduceData;
+use std::time::Duration;
+
+use crate::PATIENCE;
+use crate::broker::Embedded;
+use crate::client::{Client, PRODUCE, batch, produce_request};
+
+const UNKNOWN: Option<ResponseError> = Some(ResponseError::UnknownTopicOrPartition);
+const HELD_BACK: Option<ResponseError> = Some(ResponseError::NotEnoughReplicas);
+
+/// Sends a batch with one record, which is its sequence number.
+fn send(client: &mut Client, producer_epoch: i16, sequence: i32) -> Option<ResponseError> {
+    let records = batch((7, producer_epoch, sequence), &[&sequence.to_string()]);
+    ResponseError::try_from_code(client.produce("topic", 0, records).error_code)
+}
+
+/// The first batch has come before its topic.
+fn after_a_refusal() -> (Embedded, Client) {
+    let broker = Embedded::start(&[]);
+    let mut client = broker.client();
+    assert_eq!(send(&mut client, 0, 0), UNKNOWN);
+    client.create_topic("topic", 1, &[]);
+    (broker, client)
+}
+
+/// The log's own guard is over after this.
+fn pause() {
+    std::thread::sleep(Duration::from_millis(3100));
+}
+
+#[test]
+fn later_batches_wait_for_one_that_came_before_its_topic_however_late_they_are() {
+    let (_broker, mut client) = after_a_refusal();
+    assert_eq!(send(&mut client, 0, 1), HELD_BACK);
+    pause();
+    assert_eq!(send(&mut client, 0, 2), HELD_BACK);
+
+    assert_eq!([0, 1, 2].map(|sequence| send(&mut client, 0, sequence)), [None; 3]);
+    let values: Vec<Bytes> = client.read_all("topic", 0, 0).into_iter().map(|(_, value)| value).collect();
+    assert_eq!(values, ["0", "1", "2"]);
+}
+
+#[test]
+fn nobody_waits_for_a_batch_that_has_come_over_another_connection() {
+    let (broker, mut client) = after_a_refusal();
+    assert_eq!(send(&mut broker.client(), 0, 0), None);
+    assert_eq!(send(&mut client, 0, 1), None);
+}
+
+#[test]
+fn nobody_waits_for_a_batch_that_its_producer_has_given_up() {
+    let (_broker, mut client) = after_a_refusal();
+    assert_eq!(send(&mut client, 0, 1), HELD_BACK);
+    assert_eq!(send(&mut client, 0, 1), None);
+
+    let (_broker, mut client) = after_a_refusal();
+    assert_eq!(send(&mut client, 1, 5), None, "it has a new epoch");
+}
+
+#[test]
+fn a_connection_with_too_many_refusals_answers_and_then_takes_no_more_batches() {
+    let broker = Embedded::start(&[]);
+    let mut client = broker.client();
+    let first = batch((7, 0, 0), &["0"]);
+    let mut request = produce_request("topic", 0, first.clone());
+    let of_partition = |index| PartitionProduceData::default().with_index(index).with_records(Some(first.clone()));
+    request.topic_data[0].partition_data = (0..=10_000).rev().map(of_partition).collect();
+    assert_eq!(client.call(PRODUCE, &request).responses[0].partition_responses.len(), 10_001);
+
+    client.create_topic("topic", 1, &[]);
+    client.send(PRODUCE, &produce_request("topic", 0, batch((7, 0, 1), &["1"]))).unwrap();
+    assert!(client.is_closed_within(PATIENCE));
+    assert!(broker.client().read_all("topic", 0, 0).is_empty());
+}
