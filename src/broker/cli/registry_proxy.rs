@@ -200,7 +200,7 @@ impl Proxy {
             tokio::spawn(async move {
                 let Some(tls) = tls else { return proxy.requests(stream).await };
                 if let Ok(Ok(stream)) = timeout(REQUEST_TIMEOUT, tls.acceptor().accept(stream)).await
-                    && crate::security::tls::check_dates(stream.get_ref().1.peer_certificates()).is_ok()
+                    && tls.check_resumed(stream.get_ref().1).is_ok()
                 {
                     proxy.requests(stream).await;
                 }

@@ -29,13 +29,13 @@ pub async fn encrypt(
         Ok(Err(error)) => return Err(Ended::Handshake(explain(&error, connection))),
         Err(_) => return Err(Ended::NoLogin),
     };
-    let certificates = stream.get_ref().1.peer_certificates();
+    let session = stream.get_ref().1;
     let refused = |error: TlsError| Ended::Handshake(error.to_string());
-    if connection.awaits_login() {
-        // The login says who it is. So the certificate's name needs no rule that fits.
-        tls::check_dates(certificates).map_err(refused)?;
-    } else {
-        connection.set_principal(tls.principal(certificates).map_err(refused)?);
+    tls.check_resumed(session).map_err(refused)?;
+
+    // A login says who the client is. The certificate's name then needs no rule that fits.
+    if !connection.awaits_login() {
+        connection.set_principal(tls.principal(session.peer_certificates()).map_err(refused)?);
     }
     Ok(stream)
 }

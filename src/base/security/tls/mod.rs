@@ -34,7 +34,8 @@ use java::Side;
 use mapping::MappingRules;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, ClientConnection, ServerConfig, StreamOwned};
+use rustls::server::danger::ClientCertVerifier as _;
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, ServerConfig, ServerConnection, StreamOwned};
 use std::net::TcpStream;
 use std::sync::{Arc, OnceLock};
 use store::OwnKeys;
@@ -134,6 +135,26 @@ impl ServerTls {
         self.current.load_full().successor(Inputs::read(keys), Moment::Running).map(drop)
     }
 
+    /// Verifies the certificates of a client that has come back by its ticket. Each such handshake gives it a new ticket,
+    /// so it would outlast the end of a CA or of a revocation list.
+    ///
+    /// # Errors
+    /// [`TlsError::ClientCertificate`] if a full handshake would fail now.
+    pub fn check_resumed(&self, session: &ServerConnection) -> Result<(), TlsError> {
+        let current = self.current.load();
+        let verifier = current.verifier.as_ref().filter(|_| session.handshake_kind() == Some(HandshakeKind::Resumed));
+        let chain = session.peer_certificates().and_then(<[_]>::split_first);
+        let Some((verifier, (own, issuers))) = verifier.zip(chain) else { return Ok(()) };
+
+        match verifier.verify_client_cert(own, issuers, UnixTime::now()) {
+            Ok(_) => Ok(()),
+            Err(rustls::Error::InvalidCertificate(error)) => {
+                Err(TlsError::ClientCertificate(explain::in_words(&error)))
+            }
+            Err(error) => Err(TlsError::ClientCertificate(format!("cannot be verified: {error}"))),
+        }
+    }
+
     /// The client's name by `ssl.principal.mapping.rules`. A client without a certificate is anonymous.
     ///
     /// # Errors
@@ -160,15 +181,7 @@ impl ServerTls {
     }
 }
 
-/// Whether a client that says otherwise who it is may come with this certificate, or with none.
-///
-/// # Errors
-/// [`TlsError::ClientCertificate`] if it has expired.
-pub fn check_dates(peer_certificates: Option<&[CertificateDer<'_>]>) -> Result<(), TlsError> {
-    valid(peer_certificates).map(drop)
-}
-
-/// The client's own certificate. A resumed session has not verified its dates again.
+/// The client's own certificate, unless it has expired.
 fn valid<'a>(peer_certificates: Option<&'a [CertificateDer<'_>]>) -> Result<Option<X509Certificate<'a>>, TlsError> {
     let Some(certificate) = peer_certificates.and_then(<[_]>::first) else { return Ok(None) };
     let refused = |error| TlsError::ClientCertificate(explain::in_words(&error));

@@ -61,7 +61,9 @@ async fn connect(server: &ServerTls, client: &ClientTls, host: &str) -> Handshak
         let mut stream = server.acceptor().accept(near).await.map_err(|error| explain(&error))?;
         let answer = stream.write_all(b"hello").await.and(stream.shutdown().await);
         answer.map_err(|error| explain(&error))?;
-        server.principal(stream.get_ref().1.peer_certificates()).map_err(|error| error.to_string())
+        let session = stream.get_ref().1;
+        let principal = server.check_resumed(session).and_then(|()| server.principal(session.peer_certificates()));
+        principal.map_err(|error| error.to_string())
     };
     let ask = async {
         let mut stream = client.connector().connect(name, far).await.map_err(|error| explain(&error))?;
@@ -328,10 +330,8 @@ fn a_client_whose_certificate_expires_may_not_come_back() {
     let params = |params: &mut CertificateParams| params.not_after = rcgen::date_time_ymd(2020, 1, 2);
     let text = ca.issue("alice", params).0["ssl.keystore.certificate.chain"].clone();
     let certificate = &pem::read(text.as_bytes(), None).unwrap().trusted[..];
-    for error in [server.principal(Some(certificate)).unwrap_err(), check_dates(Some(certificate)).unwrap_err()] {
-        let error = error.to_string();
-        assert!(error.starts_with("the client's certificate expired on 2020-01-02"), "{error}");
-    }
+    let error = server.principal(Some(certificate)).unwrap_err().to_string();
+    assert!(error.starts_with("the client's certificate expired on 2020-01-02"), "{error}");
 }
 
 #[tokio::test]

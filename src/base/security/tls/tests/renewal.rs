@@ -1,5 +1,6 @@
 use super::*;
 use rcgen::{CertificateRevocationListParams, KeyIdMethod, RevokedCertParams, date_time_ymd};
+use std::time::Duration;
 
 fn reload(server: &ServerTls, keys: &Keys, moment: Moment) -> Result<bool, String> {
     keys.read(|keys| server.reload(keys, moment)).map_err(|error| error.to_string())
@@ -7,6 +8,10 @@ fn reload(server: &ServerTls, keys: &Keys, moment: Moment) -> Result<bool, Strin
 
 /// A list in PEM.
 fn revoking(ca: &TestCa, serials: &[u64]) -> String {
+    revoking_for(ca, serials, Duration::from_secs(24 * 3600))
+}
+
+fn revoking_for(ca: &TestCa, serials: &[u64], lifetime: Duration) -> String {
     let revoked = |serial: &u64| RevokedCertParams {
         serial_number: (*serial).into(),
         revocation_time: date_time_ymd(2020, 1, 1),
@@ -15,7 +20,7 @@ fn revoking(ca: &TestCa, serials: &[u64]) -> String {
     };
     let list = CertificateRevocationListParams {
         this_update: date_time_ymd(2020, 1, 1),
-        next_update: date_time_ymd(3000, 1, 1),
+        next_update: date_time_ymd(1970, 1, 1) + Duration::from_secs(UnixTime::now().as_secs()) + lifetime,
         crl_number: 1.into(),
         issuing_distribution_point: None,
         revoked_certs: serials.iter().map(revoked).collect(),
@@ -45,6 +50,32 @@ async fn a_revoked_certificate_stays_out_also_with_a_ticket() {
     assert!(reload(&server, &keys, Moment::Running).unwrap_err().contains("has no revocation list"));
     assert_eq!(connect(&server, &alice, "broker").await.0, Err("the other side's certificate is revoked".into()));
     assert!(connect(&server, &bob, "broker").await.0.is_ok());
+}
+
+#[tokio::test]
+async fn a_ticket_does_not_outlast_the_revocation_list() {
+    let ca = TestCa::new("CA");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let keys = both(&ca.issue("broker", |_| {}), &ca.trusted())
+        .with("ssl.client.auth", "required")
+        .with("ottla.ssl.crl.location", file.path().to_str().unwrap());
+    let alice = both(&ca.issue("alice", |_| {}), &ca.trusted()).client().unwrap();
+
+    // On a slow machine, a list can expire before the first handshake.
+    for lifetime in [2, 8, 30].map(Duration::from_secs) {
+        std::fs::write(&file, revoking_for(&ca, &[], lifetime)).unwrap();
+        let server = keys.server().unwrap();
+        if connect(&server, &alice, "broker").await.0.is_err() {
+            continue;
+        }
+
+        tokio::time::sleep(lifetime + Duration::from_secs(1)).await;
+        let (principal, handshake) = connect(&server, &alice, "broker").await;
+        assert_eq!(handshake, Ok(()), "only a ticket gets so far");
+        assert!(principal.is_err(), "{principal:?}");
+        return;
+    }
+    panic!("no handshake has succeeded");
 }
 
 #[tokio::test]
