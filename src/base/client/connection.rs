@@ -25,9 +25,9 @@ use crate::protocol::{codec, newer};
 use crate::security::dial::{ReadHalf, Stream, WriteHalf};
 use crate::security::tls;
 
-/// The largest answer that is read. A fetch may return as much as it asked for and one more batch. A larger length
-/// means another protocol: TLS records look like a length of 336 MiB.
-const MAX_REPLY_BYTES: usize = 256 * 1024 * 1024;
+/// A larger first answer means another protocol: TLS records look like a length of 336 MiB. Later answers have no limit,
+/// because a follower must be able to fetch each batch that its leader has taken.
+const MAX_FIRST_REPLY_BYTES: usize = 256 * 1024 * 1024;
 
 /// How long a clean close waits for the other side to end its half. Waiting longer is not needed: the kernel has all
 /// data and delivers it.
@@ -467,16 +467,22 @@ fn fail(state: &Mutex<State>, address: &str, why: &str) {
 }
 
 async fn read(mut socket: ReadHalf, state: Arc<Mutex<State>>, address: String) {
+    let mut max_bytes = MAX_FIRST_REPLY_BYTES;
     let error = loop {
-        match read_reply(&mut socket, &state, &address).await {
-            Ok(()) => {}
+        match read_reply(&mut socket, &state, &address, max_bytes).await {
+            Ok(()) => max_bytes = usize::MAX,
             Err(error) => break error,
         }
     };
     state.lock().fail(error);
 }
 
-async fn read_reply(socket: &mut ReadHalf, state: &Mutex<State>, address: &str) -> Result<(), ClientError> {
+async fn read_reply(
+    socket: &mut ReadHalf,
+    state: &Mutex<State>,
+    address: &str,
+    max_bytes: usize,
+) -> Result<(), ClientError> {
     let broke = |error: io::Error| {
         let why = match error.kind() {
             io::ErrorKind::UnexpectedEof => "the broker closed it".to_owned(),
@@ -491,7 +497,7 @@ async fn read_reply(socket: &mut ReadHalf, state: &Mutex<State>, address: &str) 
     let mut prefix = [0; 4];
     socket.read_exact(&mut prefix).await.map_err(broke)?;
     let length = match usize::try_from(i32::from_be_bytes(prefix)) {
-        Ok(length) if (4..=MAX_REPLY_BYTES).contains(&length) => length,
+        Ok(length) if (4..=max_bytes).contains(&length) => length,
         _ => return Err(not_kafka(address, prefix)),
     };
     // The buffer grows with the data, so a large length alone uses no memory.

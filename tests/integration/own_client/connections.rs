@@ -5,6 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
+use crate::broker::Embedded;
+use crate::client::{FETCH, PLAIN, batch_at, fetch_request};
+
 fn client(bootstrap: &str, more: &[(&str, &str)]) -> Client {
     let mut properties = ClientProperties::default();
     properties.set("bootstrap.servers", bootstrap);
@@ -72,6 +75,22 @@ async fn other_protocols_are_recognised_at_once() {
         assert!(matches!(error, ClientError::NotKafka { .. }) && error.to_string().contains(word), "{error}");
         assert!(error.to_string().contains(&address), "{error}");
     }
+}
+
+/// Followers fetch over such a connection.
+#[test]
+fn a_batch_of_more_than_256_mib_is_fetched() {
+    let broker = Embedded::start(&[("socket.request.max.bytes", "400000000"), ("message.max.bytes", "400000000")]);
+    let mut writer = broker.client();
+    writer.create_topic("topic", 1, &[]);
+    let huge = batch_at(PLAIN, &[(0, vec![0; 257 << 20].into())]);
+    let size_bytes = huge.len();
+    writer.append("topic", 0, huge);
+
+    let request = fetch_request(&[("topic", 0, 0)], 0, 1);
+    let fetch = async { client(broker.address(), &[]).send_at_most(&To::Any, &request, FETCH).await };
+    let (answer, _) = tokio::runtime::Runtime::new().unwrap().block_on(fetch).unwrap();
+    assert_eq!(answer.responses[0].partitions[0].records.as_ref().map(|records| records.len()), Some(size_bytes));
 }
 
 #[tokio::test]
