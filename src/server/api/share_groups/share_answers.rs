@@ -19,6 +19,7 @@ use crate::group::environment::share_delivery;
 use crate::log::read::SearchMemory;
 use crate::replica::Partition;
 use crate::security::acl::Operation;
+use crate::share::beginnings::Wanted;
 use crate::share::delivery::{Acknowledgement, Answer};
 use crate::share::leader::Led;
 use crate::share::sessions::{MemberKey, PartitionId};
@@ -120,7 +121,8 @@ async fn beginning(
     // The search may wait long for the bucket or for another replica. Counted from each try, the age would skip records.
     let since_ms = broker.clock.wall_ms().min(subscribed_ms.unwrap_or(i64::MAX)).saturating_sub(age_ms);
     let search = Box::pin(offset_at_time(Arc::clone(broker), Arc::clone(partition), since_ms));
-    if partition.is_tiered() { broker.share_groups.leaders.beginnings.ask(id, search) } else { search.await }
+    let wanted = Wanted { subscribed_ms, age_ms };
+    if partition.is_tiered() { broker.share_groups.leaders.beginnings.ask(id, wanted, search) } else { search.await }
 }
 
 async fn offset_at_time(broker: Arc<Broker>, partition: Arc<Partition>, since_ms: i64) -> Result<i64, ResponseError> {
