@@ -22,6 +22,8 @@ pub const KEY_HIGHEST_KNOWN: i16 = 23;
 const OFFSET_VALUE_LATEST: i16 = 4;
 /// The only version with an expiry time.
 const OFFSET_VALUE_WITH_EXPIRY: i16 = 1;
+/// Ottla's own, after a value of that version, with the topic's id. Kafka and 0.2.0 do not read that far.
+const TOPIC_ID_SUFFIX: &[u8] = b"ottla:topic";
 const TAG_TOPIC_ID: u32 = 0;
 /// Ottla's own, which Kafka skips. Only offsets of a partition that has lost its tail have them.
 const TAG_KNOWN_LOSS: u32 = 20_000;
@@ -166,12 +168,16 @@ fn offset_value(value: &CommittedOffset) -> Bytes {
         && value.known_loss.is_none()
         && fencing.is_none()
     {
-        return Writer::new(OFFSET_VALUE_WITH_EXPIRY)
+        let fields = Writer::new(OFFSET_VALUE_WITH_EXPIRY)
             .i64(value.offset)
             .string(&value.metadata)
             .i64(value.commit_timestamp_ms)
             .i64(expire_timestamp_ms)
             .done();
+        return match value.topic_id.is_nil() {
+            true => fields,
+            false => [&fields, TOPIC_ID_SUFFIX, value.topic_id.as_bytes()].concat().into(),
+        };
     }
 
     let known_loss = value.known_loss.map(i32::to_be_bytes);
@@ -255,7 +261,8 @@ pub fn parse_offset(bytes: &[u8]) -> Result<CommittedOffset, FormatError> {
     let commit_timestamp_ms = reader.i64("the commit timestamp")?;
     let mut expire_timestamp_ms =
         if version == OFFSET_VALUE_WITH_EXPIRY { Some(reader.i64("the expire timestamp")?) } else { None };
-    let mut topic_id = Uuid::nil();
+    let suffix = reader.0.strip_prefix(TOPIC_ID_SUFFIX).filter(|_| version == OFFSET_VALUE_WITH_EXPIRY);
+    let mut topic_id = suffix.and_then(|id| Uuid::from_slice(id).ok()).unwrap_or_default();
     let mut known_loss = None;
     let mut fencing = Fencing::by_epoch(leader_epoch);
     if version >= 4 {

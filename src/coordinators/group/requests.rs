@@ -65,10 +65,8 @@ pub struct CommitPartition {
 
 impl CommitPartition {
     pub(super) fn value(&self, topic_id: Uuid, now_ms: i64, retention_ms: Option<i64>) -> CommittedOffset {
-        // The version of the record with an expiry time has neither leader epoch nor topic id. Memory must not know
-        // more than the log.
-        let (leader_epoch, topic_id) =
-            if retention_ms.is_some() { (-1, Uuid::nil()) } else { (self.leader_epoch, topic_id) };
+        // The version of the record with an expiry time has no leader epoch. Memory must not know more than the log.
+        let leader_epoch = if retention_ms.is_some() { -1 } else { self.leader_epoch };
         CommittedOffset {
             offset: self.offset,
             leader_epoch,

@@ -679,6 +679,22 @@ async fn a_clients_own_retention_time_counts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_topic_that_is_made_again_inherits_no_offset_with_a_retention_time() {
+    let mut world = World::new(GroupConfig::default()).await;
+    let request = CommitRequest { retention_ms: Some(3_600_000), ..commit_request(GROUP, "", -1, 5) };
+    world.coordinator.commit_offsets(request).await.unwrap();
+    world.fail_over().await;
+    assert_eq!(world.committed().await, 5);
+
+    // No coordinator hears of the deletion.
+    world.topics(|topics| topics.delete("topic"));
+    world.topics(|topics| topics.create("topic", 6));
+    world.fail_over().await;
+    let all = world.coordinator.fetch_offsets(GROUP, FetchRequest::from_outside(None, false)).await.unwrap();
+    assert!(all.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn offsets_of_deleted_topics_go() {
     let world = World::new(GroupConfig::default()).await;
     world.commit(5).await.unwrap();
