@@ -188,6 +188,28 @@ fn the_version_minus_one_adds_a_version_that_inherits() {
 }
 
 #[test]
+fn an_import_does_not_change_what_a_soft_deleted_schema_refers_to() {
+    let record = |first: &str, second: &str| {
+        let fields = [first, second].map(|name| json!({ "name": name, "type": "int" }));
+        json!({ "type": "record", "name": "Point", "fields": fields }).to_string()
+    };
+    let delete = |permanent| Change::DeleteSubject { subject: "user".into(), permanent };
+    let mut registry = Registry::default();
+    registry.register("point", json!({ "schema": record("x", "y") })).unwrap();
+    let references = json!([{ "name": "Point", "subject": "point", "version": 1 }]);
+    registry.register("user", json!({ "schema": r#"["null","Point"]"#, "references": references })).unwrap();
+    registry.change(&delete(false)).unwrap();
+
+    registry.change(&Change::SetMode { scope: "point".into(), mode: Some(Mode::Import), force: true }).unwrap();
+    let swapped = json!({ "schema": record("y", "x"), "id": 7, "version": 1 });
+    let refusal = registry.register("point", swapped.clone()).unwrap_err().to_string();
+    assert!(refusal.contains("a soft-deleted schema refers to it"), "{refusal}");
+
+    registry.change(&delete(true)).unwrap();
+    assert_eq!(registry.register("point", swapped), Ok((7, 1)));
+}
+
+#[test]
 fn the_metadata_learn_all_ids_of_another_registry() {
     let content = |id: i32| Content { text: id.to_string(), ..Content::default() };
     let stored = |id| crate::record::schema(&format!("s{id}"), 1, id, &Stored::new(content(id), None), false);

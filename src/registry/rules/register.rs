@@ -148,8 +148,17 @@ impl<'a> Rules<'a> {
             return Err(RegistryError::invalid_schema("it refers to itself, which is a circle"));
         }
         let replaced = self.state.version(subject, number, Filter::All).filter(|old| old.id != id);
+        let removal = self.removal(replaced.as_slice())?;
+        let changes_text = replaced.is_some_and(|old| old.schema.content != content);
+        if changes_text && self.state.is_referred_to(subject, number) {
+            return Err(RegistryError::not_permitted(format!(
+                "Overwrite version {number} of {subject} is not permitted: a soft-deleted schema refers to it, and its \
+                 records would be read with the new text. Delete that schema permanently first"
+            )));
+        }
+
         let mut decision = self.add(subject, number, id, content);
-        decision.records.splice(..0, self.removal(replaced.as_slice())?);
+        decision.records.splice(..0, removal);
 
         let context = subject::context(subject);
         let is_highest = id > self.used_ids.highest(context).max(self.state.highest_id(context));
