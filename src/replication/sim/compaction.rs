@@ -2,6 +2,7 @@
 //! each key is there, and deleted keys do not come back. `COMPACTION_SEEDS` sets the number of histories, and
 //! `COMPACTION_SEED` repeats one.
 
+use bytes::BytesMut;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +21,14 @@ use crate::log::unstable::Unstable;
 use crate::log::{LogListener, PartitionLog};
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::compression::Compression;
+use crate::protocol::record_batch::ATTRIBUTES_AT;
 use crate::protocol::record_batch::{BatchHeader, BatchView, Batches};
 use crate::protocol::records::RecordReader;
 use crate::store::disk::{DiskStore, StoreOptions};
 use crate::store::{Durability, RecordStore, StoreError, Write};
 use crate::types::TopicIdPartition;
 use crate::types::budget::Budget;
+use crate::types::crc::crc32c;
 
 const KEYS: u64 = 12;
 const PRODUCERS: u64 = 3;
@@ -210,7 +213,11 @@ impl History {
             self.produced.insert(offset, produced);
             offset += 1;
         }
-        let records = builder.build().expect("a batch");
+        assert_eq!(self.append(builder.build().expect("a batch")), offset - 1);
+    }
+
+    /// Returns the last offset.
+    fn append(&self, records: BytesMut) -> i64 {
         let info = BatchInfo::new(0, &BatchView::parse(&records).expect("a header").header, None);
         let request = AppendRequest {
             records,
@@ -223,8 +230,8 @@ impl History {
             row: None,
         };
         let appended = self.log().append(request).expect("appended");
-        assert_eq!(appended.last_offset, offset - 1);
         self.write(Write::Barrier);
+        appended.last_offset
     }
 
     fn compact(&mut self) {
@@ -406,15 +413,10 @@ fn the_newest_record_of_each_key_stays() {
     assert!(finished > 60 || std::env::var("COMPACTION_SEED").is_ok(), "only {finished} compactions");
 }
 
-#[test]
-fn a_truncated_part_must_be_compacted_again() {
-    let mut history = History::new(1, Storage::Memory);
-    (0..5).for_each(|_| history.produce());
-    let log = history.log();
-    let end = log.end_offset();
-    let order = Order {
+fn first_pass(cleanable_end: i64) -> Order {
+    Order {
         clean_end: 0,
-        cleanable_end: end,
+        cleanable_end,
         now_ms: 0,
         delete_retention_ms: 0,
         purgeable_end: i64::MAX,
@@ -423,7 +425,33 @@ fn a_truncated_part_must_be_compacted_again() {
         key_bytes: 1 << 20,
         load_factor: 0.9,
         truncations: 0,
-    };
+    }
+}
+
+#[test]
+fn an_intact_batch_that_cannot_be_opened_is_no_damage() {
+    let history = History::new(1, Storage::Memory);
+    let mut builder = BatchBuilder::default();
+    builder.add(0, Some(b"key"), Some(b"value"), &[]);
+    let mut batch = builder.build().expect("a batch");
+    // It claims to be compressed with gzip.
+    batch[ATTRIBUTES_AT + 1] |= 1;
+    let crc = crc32c(&batch[ATTRIBUTES_AT..]);
+    batch[ATTRIBUTES_AT - 4..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
+    history.append(batch);
+
+    let result =
+        history.runtime.block_on(compact(&history.log(), &first_pass(1), &Budget::new(1 << 30), async |_| true));
+    assert!(matches!(result, Err(CompactionError::Unreadable { offset: 0, .. })), "{result:?}");
+}
+
+#[test]
+fn a_truncated_part_must_be_compacted_again() {
+    let mut history = History::new(1, Storage::Memory);
+    (0..5).for_each(|_| history.produce());
+    let log = history.log();
+    let end = log.end_offset();
+    let order = first_pass(end);
     history.runtime.block_on(compact(&log, &order, &Budget::new(1 << 30), async |_| true)).expect("compacted");
     assert_eq!(log.clean_end(), Ok(end));
     let last = history.read(0).batches.last().expect("a batch").base_offset;

@@ -88,6 +88,9 @@ pub enum CompactionError {
     Busy,
     #[error("the disk has no room for the compacted records")]
     NoRoom,
+    /// No replica has a better copy, and a repair would not change it.
+    #[error("a batch at or after offset {offset} has the right checksum, but its records cannot be read: {what}")]
+    Unreadable { offset: i64, what: String },
 }
 
 impl From<StoreError> for CompactionError {
@@ -201,7 +204,7 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
             let Some(last) = runs.last() else { break };
             for run in &runs {
                 let full_at = self.note_keys_of(run, at, newest, &mut markers).await;
-                if let Some(full_at) = full_at.map_err(|error| self.damaged(&run.info, &error))? {
+                if let Some(full_at) = full_at.map_err(|error| self.error_of(run, &error))? {
                     return Ok(full_at);
                 }
             }
@@ -266,7 +269,7 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
     async fn filter_run(&mut self, sweep: &mut Sweep, run: &Run, filter: &Filter<'_>) -> Result<bool, CompactionError> {
         let before = sweep.markers.clone();
         let left = self.left_of(run, sweep.at, filter, &mut sweep.markers).await;
-        let left = left.map_err(|error| self.damaged(&run.info, &error))?;
+        let left = left.map_err(|error| self.error_of(run, &error))?;
         let stays = !left.is_changed && (sweep.step.is_empty() || run.info.length_bytes > SHORT_RUN_BYTES);
         // The reserve of a small disk is less than a whole step.
         let is_full = sweep.step.is_full() || self.outgrows_room(&sweep.step, run);
@@ -399,9 +402,14 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
             .collect())
     }
 
-    fn damaged(&self, run: &RunInfo, error: &BatchError) -> CompactionError {
-        let (id, offset, what) = (self.log.id(), run.base_offset, error.to_string());
-        LogError::DamagedRecords { id, offset, what }.into()
+    /// Kafka, or a producer under `ottla.record.validation=headers`, can have stored a batch that cannot be opened.
+    fn error_of(&self, run: &Run, error: &BatchError) -> CompactionError {
+        let (id, offset, what) = (self.log.id(), run.info.base_offset, error.to_string());
+        let is_intact = live_batches(run).all(|batch| batch.is_ok_and(|(batch, _)| batch.check_crc().is_ok()));
+        match is_intact {
+            true => CompactionError::Unreadable { offset, what },
+            false => LogError::DamagedRecords { id, offset, what }.into(),
+        }
     }
 }
 
