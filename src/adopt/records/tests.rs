@@ -15,7 +15,8 @@ use crate::log::epochs::EpochEntry;
 use crate::log::transactions::AbortedTransaction;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::end_marker::EndMarker;
-use crate::protocol::record_batch::{Batches, TimestampType, stamp};
+use crate::protocol::message_set;
+use crate::protocol::record_batch::{BatchView, Batches, TimestampType, stamp};
 use crate::replica::rows;
 use crate::store::disk::{DiskStore, StoreOptions};
 use crate::store::sim::Random;
@@ -337,6 +338,18 @@ fn kafka_gets_a_partition_anew_if_an_index_has_changed_during_the_trial() {
         assert_eq!(changed_partitions(), 1, "{lost:?}");
         lost.iter().for_each(|name| fs::write(volume.path(name), &files[name]).unwrap());
     }
+}
+
+#[test]
+fn a_huge_message_of_an_old_format_is_no_torn_end() {
+    let mut builder = BatchBuilder::default();
+    builder.add(1000, None, Some(&vec![0; 129 << 20]), &[]);
+    let huge =
+        message_set::from_batch(&BatchView::parse(&builder.build().unwrap()).unwrap(), 1, 0, usize::MAX).unwrap();
+    let files = Files::from([(name(0, "log"), [huge, batches(1..3, "old")].concat())]);
+
+    let log = Volume::with(&files).log().unwrap();
+    assert_eq!(log.end_offset, 3);
 }
 
 #[test]

@@ -13,8 +13,6 @@ use crate::types::limits::RECORD_BATCH_HEADER_BYTES;
 /// Reads that follow each other grow from the first size to the second.
 const LEAST_READ_BYTES: usize = 4096;
 const MOST_READ_BYTES: usize = 512 * 1024;
-/// No more of a batch is in memory at once. Kafka takes requests of up to 100 MiB.
-const MOST_BATCH_BYTES: usize = 128 * 1024 * 1024;
 
 /// A record batch, or a message of the formats 0 and 1.
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +74,7 @@ impl Walk {
         let (offsets, left_bytes) =
             (self.next_offset..self.offset_limit, self.file_bytes.saturating_sub(self.position));
         let bytes = self.read(self.position, RECORD_BATCH_HEADER_BYTES)?;
+        let offset = bytes.first_chunk().map_or(-1, |offset| i64::from_be_bytes(*offset));
         let batch = match (BatchHeader::parse(bytes), bytes.get(8..17)) {
             (Ok(header), _) if offsets.contains(&header.base_offset) && header.last_offset_delta >= 0 => Batch {
                 size_bytes: header.size_bytes(),
@@ -85,8 +84,13 @@ impl Walk {
             },
             (Err(_), Some(&[l0, l1, l2, l3, .., 0 | 1])) => {
                 let size_bytes = LOG_OVERHEAD_BYTES.saturating_add(u32::from_be_bytes([l0, l1, l2, l3]) as usize);
+                // Other bytes can claim any size, and must not fill the memory.
+                if !offsets.contains(&offset) || size_bytes as u64 > left_bytes {
+                    return Ok(None);
+                }
+
                 // Zeros look like the oldest format. Only the checksum tells.
-                match Message::parse(self.read(self.position, size_bytes.min(MOST_BATCH_BYTES))?) {
+                match Message::parse(self.read(self.position, size_bytes)?) {
                     Ok(message) => Batch {
                         size_bytes,
                         last_offset: message.offset,
@@ -120,7 +124,7 @@ impl Walk {
 
     /// The bytes of the batch from [`Self::peek`].
     pub(super) fn bytes(&mut self, batch: &Batch) -> Result<&[u8], RecordsError> {
-        self.read(self.position, batch.size_bytes.min(MOST_BATCH_BYTES))
+        self.read(self.position, batch.size_bytes)
     }
 
     /// Whether the batch from [`Self::peek`] has the right checksum.
