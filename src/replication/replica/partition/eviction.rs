@@ -10,7 +10,7 @@
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -34,6 +34,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const ANY_ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// The disk budget evicts in small steps. They share one look at a segment.
 const SEEN_FOR: Duration = Duration::from_millis(200);
+/// The rest of an object may be evicted days after its first part. It can be damaged by then.
+const VERIFIED_FOR: Duration = Duration::from_secs(120);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const MOST_SUSPECTS: usize = 4096;
 /// Enough for a follower to start over after the archive, and to fetch again.
@@ -53,9 +55,9 @@ struct Findings {
     end_at_start: i64,
     /// A leader has evicted the records below this offset some time ago, so its download proves nothing any more.
     leader_start: i64,
-    /// The objects that need no download any more: their end offsets, and the random parts of their names. A new chain has
+    /// When this replica has downloaded an object, by its end offset and the random part of its name. A new chain has
     /// other objects for the same offsets.
-    verified: BTreeSet<(i64, u64)>,
+    verified: BTreeMap<(i64, u64), Instant>,
     /// The log belongs on the disk, but does not fit.
     lacks_room: bool,
     /// The offsets whose objects were seen last, and when.
@@ -171,16 +173,24 @@ impl Partition {
             && segment.leader_epoch == leadership.leader_epoch
             && segment.base_offset >= findings.end_at_start.max(findings.leader_start);
 
-        !leader_verifies && !findings.verified.contains(&(segment.end_offset, segment.random))
+        let verified_at = findings.verified.get(&(segment.end_offset, segment.random));
+        !leader_verifies && verified_at.is_none_or(|at| at.elapsed() >= VERIFIED_FOR)
     }
 
     /// Whether a segment with a good footer may replace this replica's copy.
     pub(crate) async fn verify_blocks(&self, bucket: &Bucket, segment: &Segment) -> Result<bool, BucketError> {
         let has_copy = segment.base_offset < self.log.end_offset() && segment.end_offset > self.log.start_offset();
-        if has_copy && self.needs_download(segment) && unless_lost(bucket.verify(self.id(), segment).await)?.is_none() {
+        if !has_copy || !self.needs_download(segment) {
+            return Ok(true);
+        }
+        if unless_lost(bucket.verify(self.id(), segment).await)?.is_none() {
             self.suspect(segment.base_offset.max(self.log.start_offset()));
             return Ok(false);
         }
+
+        let verified = &mut self.archive.evidence.0.lock().verified;
+        *verified = verified.split_off(&(self.log.start_offset() + 1, 0));
+        verified.insert((segment.end_offset, segment.random), Instant::now());
         Ok(true)
     }
 
@@ -348,9 +358,6 @@ impl Partition {
                     return Ok(end_offset);
                 }
                 end_offset = segment.end_offset;
-                let verified = &mut self.archive.evidence.0.lock().verified;
-                *verified = verified.split_off(&(self.log.start_offset() + 1, 0));
-                verified.insert((end_offset, segment.random));
             }
         }
         Ok(end_offset)

@@ -457,6 +457,33 @@ fn a_broker_that_missed_its_removal_keeps_what_the_bucket_has_lost() {
     assert_eq!(finding_in(1, return_with_the_last_copy()), None);
 }
 
+/// The only replica evicts the first part of an object, and the rest much later. It is damaged by then.
+async fn evict_in_two_steps() {
+    let remote = Remote { policy: Policy::Kept, loses_objects: true, ..Remote::new(1) };
+    let mut history = History::of(World { remote: Some(remote), ..World::switched_off(1) }.switch_on().await);
+    history.produce(120).await;
+    history.calm_down().await;
+    history.world.reassign_to(&[LARGEST]).await;
+    let mut hosted = history.world.hosted().into_iter();
+    let (.., replica) = hosted.find(|(id, number, _)| (*id, *number) == (LARGEST, 0)).expect("a replica");
+    let (key, offsets) = history.objects_of(0).into_iter().find(|(_, it)| it.end - it.start > 1).expect("an object");
+    replica.evict_below(offsets.start + 1).await.expect("an eviction");
+    assert_eq!(replica.log().start_offset(), offsets.start + 1);
+
+    sleep(Duration::from_secs(130)).await;
+    history.remote.objects.damage_range(&key, 40..41);
+    replica.evict_below(offsets.end).await.expect("an answer");
+    assert_eq!(replica.log().start_offset(), offsets.start + 1, "the last copy is gone");
+    for id in BROKERS {
+        history.world.kill(id).await;
+    }
+}
+
+#[test]
+fn an_old_download_does_not_vouch_for_the_rest_of_an_object() {
+    assert_eq!(finding_in(1, evict_in_two_steps()), None);
+}
+
 #[test]
 fn old_losses_of_the_last_copy_are_found() {
     for (bug, symptom) in [
