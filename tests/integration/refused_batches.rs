@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::PATIENCE;
 use crate::broker::Embedded;
-use crate::client::{Client, PRODUCE, batch, produce_request};
+use crate::client::{Client, PRODUCE, batch, batch_at, produce_request};
 
 const UNKNOWN: Option<ResponseError> = Some(ResponseError::UnknownTopicOrPartition);
 const HELD_BACK: Option<ResponseError> = Some(ResponseError::NotEnoughReplicas);
@@ -42,6 +42,30 @@ fn later_batches_wait_for_one_that_came_before_its_topic_however_late_they_are()
     assert_eq!([0, 1, 2].map(|sequence| send(&mut client, 0, sequence)), [None; 3]);
     let values: Vec<Bytes> = client.read_all("topic", 0, 0).into_iter().map(|(_, value)| value).collect();
     assert_eq!(values, ["0", "1", "2"]);
+}
+
+#[test]
+fn a_batch_that_fails_for_good_does_not_end_the_wait_for_an_earlier_one() {
+    let (_broker, mut client) = after_a_refusal();
+    assert_eq!(client.alter_topic("topic", "message.timestamp.before.max.ms", "1000000"), 0);
+    let too_old = client.produce("topic", 0, batch_at((7, 0, 1), &[(5, "1".into())]));
+    assert_eq!(too_old.error_code, ResponseError::InvalidTimestamp.code());
+
+    assert_eq!(client.alter_topic("topic", "message.timestamp.before.max.ms", &i64::MAX.to_string()), 0);
+    assert_eq!(send(&mut client, 0, 2), HELD_BACK);
+}
+
+#[test]
+fn later_batches_wait_for_the_parts_of_one_that_was_too_large() {
+    let broker = Embedded::start(&[]);
+    let mut client = broker.client();
+    client.create_topic("topic", 1, &[("max.message.bytes", "200")]);
+    let half = "x".repeat(100);
+    let too_large = client.produce("topic", 0, batch((7, 0, 0), &[&half, &half]));
+    assert_eq!(too_large.error_code, ResponseError::MessageTooLarge.code());
+
+    assert_eq!(send(&mut client, 0, 2), HELD_BACK);
+    assert_eq!([0, 1, 2].map(|sequence| send(&mut client, 0, sequence)), [None; 3]);
 }
 
 #[test]

@@ -209,7 +209,9 @@ fn refused(context: &RequestContext, topics: Vec<TopicData>, error: ResponseErro
 }
 
 fn note_refusal(context: &RequestContext, arrival: Option<Arrival<'_>>, error: ResponseError) {
-    if let Some(arrival) = arrival.filter(|_| error.is_retriable()) {
+    // Java's producer splits a batch that is too large, and sends the parts with the same sequence numbers.
+    let is_repeated = error.is_retriable() || error == ResponseError::MessageTooLarge;
+    if let Some(arrival) = arrival.filter(|arrival| is_repeated || arrival.earlier_sequence().is_some()) {
         context.connection.refused_batches.note(arrival);
     }
 }

@@ -95,7 +95,7 @@ impl RefusedBatches {
         Some(arrival)
     }
 
-    /// The batch was refused, and will come again.
+    /// The batch was refused. It will come again, or an earlier one will.
     pub fn note(&self, arrival: Arrival<'_>) {
         let refusal = Refusal {
             producer_epoch: arrival.producer_epoch,
