@@ -76,7 +76,7 @@ impl SchemaRegistry {
     /// For reads. A write proves by its commit that this node leads.
     pub(super) fn surely_led(&self) -> Result<Led> {
         let led = self.led()?;
-        led.partition.check_no_successor().map_err(|_| RegistryError::leader_in_doubt())?;
+        led.partition.check_no_successor(led.epoch).map_err(|_| RegistryError::leader_in_doubt())?;
         Ok(led)
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-use super::{Partition, ReplicaError};
+use super::{Leadership, Partition, ReplicaError};
 use crate::log::partition_log::Appended;
 use crate::replica::waiters::OffsetWait;
 use crate::types::LeaderEpoch;
@@ -25,10 +25,22 @@ impl Partition {
     /// # Errors
     /// Another broker leads or has led meanwhile, and may not have the records.
     pub fn confirm_written(&self, appended: &Appended) -> Result<OffsetWait, ReplicaError> {
-        Ok(match self.needs_followers(appended)? {
-            true => self.progress.committed.wait_for(appended.last_offset + 1),
-            false => OffsetWait::Passed,
-        })
+        if !self.needs_followers(appended)? {
+            return Ok(OffsetWait::Passed);
+        }
+
+        let wait = self.progress.committed.wait_for(appended.last_offset + 1);
+        // An election before this wait has not ended it. The successor's records could move the high watermark.
+        self.check_kept(&self.leadership(), appended)?;
+        Ok(wait)
+    }
+
+    /// Whether this broker leads, and has these records.
+    fn check_kept(&self, leadership: &Leadership, appended: &Appended) -> Result<(), ReplicaError> {
+        self.check(leadership, -1)?;
+        let is_kept = leadership.leader_epoch == appended.leader_epoch
+            || matches!(self.log.diverging_epoch(appended.leader_epoch, appended.last_offset + 1), Ok(None));
+        if is_kept { Ok(()) } else { Err(self.not_leader()) }
     }
 
     fn needs_followers(&self, appended: &Appended) -> Result<bool, ReplicaError> {
@@ -36,15 +48,9 @@ impl Partition {
         if leadership.replicas <= 1 {
             return Ok(false);
         }
-        self.check(&leadership, -1)?;
+        self.check_kept(&leadership, appended)?;
 
         let end_offset = appended.last_offset + 1;
-        let is_kept = leadership.leader_epoch == appended.leader_epoch
-            || matches!(self.log.diverging_epoch(appended.leader_epoch, end_offset), Ok(None));
-        if !is_kept {
-            return Err(self.not_leader());
-        }
-
         if self.may_have_successor() {
             return Ok(true);
         }
@@ -68,6 +74,10 @@ impl Partition {
         let has_lagging_eligible = needs_complete_elr && !self.lagging_eligible(end_offset).is_empty();
         if has_lagging_eligible && !is_stopping {
             self.pending_changes.disqualify.add(self.id());
+        }
+        if hands_over || needs_complete_elr {
+            // A broker that was deposed meanwhile knows of no replica that lags.
+            self.check_kept(&self.leadership(), appended)?;
         }
         Ok(has_lagging_eligible)
     }
@@ -123,11 +133,18 @@ impl Partition {
     /// Call it before you tell a client that it is ahead of this log. It would reset its position, or give up.
     ///
     /// # Errors
-    /// Another broker may lead by now, and have the client's offsets.
-    pub fn check_no_successor(&self) -> Result<(), ReplicaError> {
-        let leadership = self.leadership.read();
-        let leads = self.check(&leadership, -1).is_ok();
-        if leads && leadership.replicas > 1 && self.lease.is_in_doubt() { Err(self.not_leader()) } else { Ok(()) }
+    /// Another broker may have led since `leader_epoch`, and have the client's offsets.
+    pub fn check_no_successor(&self, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
+        // First, because the doubt ends only after the metadata have named a successor.
+        let is_in_doubt = self.lease.is_in_doubt();
+        let leadership = self.check_still_leads(leader_epoch)?;
+        if leadership.replicas > 1 && is_in_doubt { Err(self.not_leader()) } else { Ok(()) }
+    }
+
+    /// As [`Self::check_leader`], for an epoch that this broker has read earlier. Its error suits each client.
+    pub fn check_still_leads(&self, leader_epoch: LeaderEpoch) -> Result<Leadership, ReplicaError> {
+        let leadership = self.check_leader(-1)?;
+        if leadership.leader_epoch == leader_epoch { Ok(leadership) } else { Err(self.not_leader()) }
     }
 
     /// Ends writes that wait for followers in vain. Another broker may lead, and the producers should ask for it.
@@ -224,6 +241,16 @@ mod tests {
         leader.1.pending_changes.stalled.set(leader.1.log.place().store.path(), true);
         assert!(leader.confirm(offset).unwrap().done().now_or_never().is_none());
         assert!(leader.write().is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_known_successor_counts_too() {
+        let leader = Leader::new(3);
+        assert!(leader.1.check_no_successor(0).is_ok());
+        for (next, leader_epoch) in [(2, 1), (ME, 2)] {
+            leader.1.set_leadership(&led_by(next, leader_epoch, 3, 3));
+            assert!(leader.1.check_no_successor(0).is_err());
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -79,7 +79,7 @@ async fn delete_one(
         return Err(ResponseError::InvalidTopicException);
     }
     let partition = broker.replicas.hosted(known.id, partition).map_err(|error| error.error())?;
-    partition.check_leader(-1).map_err(|error| error.error())?;
+    let leadership = partition.check_leader(-1).map_err(|error| error.error())?;
     let config = partition.config();
     let holds_state = config.cleanup_compact || topic == topic_name::SCHEMAS_TOPIC;
     if holds_state && !config.cleanup_delete {
@@ -88,7 +88,7 @@ async fn delete_one(
     let high_watermark = partition.high_watermark();
     let offset = if offset == HIGH_WATERMARK { high_watermark } else { offset };
     if offset > high_watermark {
-        partition.check_no_successor().map_err(|error| error.error())?;
+        partition.check_no_successor(leadership.leader_epoch).map_err(|error| error.error())?;
     }
     if offset < 0 || offset > high_watermark {
         return Err(ResponseError::OffsetOutOfRange);

@@ -36,7 +36,7 @@ use crate::replica::partition::ReplicaError;
 use crate::security::acl::Operation;
 use crate::types::budget::Reservation;
 use crate::types::piece::Piece;
-use crate::types::{BrokerId, TopicIdPartition};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 /// From this version on, consumers may read from followers (KIP-392).
 const ANY_REPLICA_VERSION: i16 = 11;
@@ -80,10 +80,20 @@ impl Params {
 
     /// Whether this replica may answer OFFSET_OUT_OF_RANGE. A consumer that takes it for the leader then resets its
     /// position, and would skip records that another replica or the bucket has. One that reads from a follower on purpose
-    /// asks the leader first (KIP-392).
-    fn check_may_deny_offset(&self, partition: &Partition) -> Result<(), ReplicaError> {
-        let may_have_chosen_follower = self.has_rack && partition.leadership().leader != NO_LEADER;
-        if may_have_chosen_follower { Ok(()) } else { partition.check_leader(-1).map(|_| ()) }
+    /// asks the leader first (KIP-392), except aiokafka, which names no leader epoch.
+    ///
+    /// Returns the leader epoch if this replica leads.
+    fn check_may_deny_offset(
+        &self,
+        partition: &Partition,
+        wanted: &FetchPartition,
+    ) -> Result<Option<LeaderEpoch>, ReplicaError> {
+        let asks_leader_first = self.has_rack && wanted.current_leader_epoch >= 0;
+        match partition.check_leader(-1) {
+            Ok(leadership) => Ok(Some(leadership.leader_epoch)),
+            Err(_) if asks_leader_first && partition.leadership().leader != NO_LEADER => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// The end of what this request may read.

@@ -177,6 +177,14 @@ async fn list_one(
     if !matches!(request.isolation_level, 0 | 1) {
         return Err(ResponseError::UnknownServerError);
     }
+    // Only a replica that has led all the time knows whether its high watermark is old.
+    let leader_epoch = partition.leadership().leader_epoch;
+    let checked = match request.replica_id.0 {
+        DEBUGGER => partition.check_replica(wanted.current_leader_epoch),
+        _ => partition.check_leader(wanted.current_leader_epoch).map(|_| ()),
+    };
+    checked.map_err(|error| error.error())?;
+
     let read_committed = request.isolation_level == 1;
     let is_end_old = request.replica_id.0 == CONSUMER && partition.has_old_high_watermark();
     let end_offset = if request.replica_id.0 != CONSUMER {
@@ -187,11 +195,6 @@ async fn list_one(
         partition.high_watermark()
     };
     let memory = SearchMemory { runs: &broker.search_memory, opened: &broker.open_memory };
-    let checked = match request.replica_id.0 {
-        DEBUGGER => partition.check_replica(wanted.current_leader_epoch),
-        _ => partition.check_leader(wanted.current_leader_epoch).map(|_| ()),
-    };
-    checked.map_err(|error| error.error())?;
     let found = find(&partition, wanted, end_offset, &memory);
     let found = match partition.is_tiered() {
         true => timeout_at(until, found).await.map_err(|_| ResponseError::RequestTimedOut)?,
@@ -200,10 +203,13 @@ async fn list_one(
     let found = found.map_err(|error| error.error())?;
     if found == NOT_FOUND && wanted.timestamp >= 0 && request.replica_id.0 == CONSUMER {
         // The client would go on at the end.
-        partition.check_no_successor().map_err(|error| error.error())?;
+        partition.check_no_successor(leader_epoch).map_err(|error| error.error())?;
     }
     // The offset could be lower than one that the client already knows (KIP-207).
     let may_be_wrong = wanted.timestamp == LATEST || found == NOT_FOUND;
+    if may_be_wrong && request.replica_id.0 == CONSUMER {
+        partition.check_still_leads(leader_epoch).map_err(|error| error.error())?;
+    }
     if may_be_wrong && is_end_old {
         return Err(match version >= OFFSET_NOT_AVAILABLE_VERSION {
             true => ResponseError::OffsetNotAvailable,

@@ -59,7 +59,7 @@ fn end_offset(
     }
     let leadership = partition.check_leader(wanted.current_leader_epoch).map_err(|error| error.error())?;
     if wanted.leader_epoch > leadership.leader_epoch {
-        partition.check_no_successor().map_err(|error| error.error())?;
+        partition.check_no_successor(leadership.leader_epoch).map_err(|error| error.error())?;
     }
     partition.epoch_end_for_consumer(&image, wanted.leader_epoch).map_err(|error| error.error())
 }

@@ -233,7 +233,7 @@ impl Job<'_> {
                 Read { download: Some(Download::none()), ..offsets_of(partition, self.params) }
             }
             Err(error @ ReplicaError::Log(LogError::OffsetOutOfRange { .. })) => {
-                let error = self.params.check_may_deny_offset(partition).err().unwrap_or(error);
+                let error = self.params.check_may_deny_offset(partition, wanted).err().unwrap_or(error);
                 self.refused(partition, wanted, &error)
             }
             Err(error) => self.refused(partition, wanted, &error),
@@ -243,16 +243,19 @@ impl Job<'_> {
     /// Whether the log has changed under a read that has ended. Then the client gets no records, and asks again.
     fn is_outdated(&self, partition: &Partition, wanted: &FetchPartition, read: &Read) -> Result<bool, ReplicaError> {
         let has_records = read.records.bytes > 0;
+        let is_truncated = || partition.log().check_untruncated(read.truncations).is_err();
         if let Some(follower) = self.params.follower {
             // A leader that was deposed during the read may have got these records from its successor. Their epoch would
             // hide from the follower that its own log diverges before them.
             self.params.check(partition, wanted.current_leader_epoch)?;
-            return Ok(has_records && partition.has_purged_during_read(&fetch_of(follower, wanted))?);
+            // A new leader may still have had a truncation queued. The removed offsets would pass for a gap of compaction.
+            return Ok(
+                has_records && (is_truncated() || partition.has_purged_during_read(&fetch_of(follower, wanted))?)
+            );
         }
 
         // A truncation takes aborted transactions off the list, and a mended run may lack markers or tombstones.
         let (from_offset, end_offset) = (wanted.fetch_offset, read.records.end_offset.min(read.end_offset));
-        let is_truncated = || partition.log().check_untruncated(read.truncations).is_err();
         let is_unchecked = || partition.checked_end(from_offset..end_offset) < end_offset;
         Ok(has_records && !read.is_archived && (is_truncated() || is_unchecked()))
     }
@@ -505,10 +508,10 @@ fn begin_one(
     }
     // Also before the read, because this replica may have copied the records and lead when the read ends.
     if read.diverging.is_some() || wanted.fetch_offset > partition.log().end_offset() {
-        params.check_may_deny_offset(partition)?;
+        let leader_epoch = params.check_may_deny_offset(partition, wanted)?;
         // A follower names this leader's epoch, and must be able to truncate while the quorum is down.
-        if params.follower.is_none() {
-            partition.check_no_successor()?;
+        if let Some(leader_epoch) = leader_epoch.filter(|_| params.follower.is_none()) {
+            partition.check_no_successor(leader_epoch)?;
         }
     }
     if read.diverging.is_some() {
