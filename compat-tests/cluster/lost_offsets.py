@@ -1,10 +1,12 @@
 """A group skips no records after a repair has removed its only commit from `__consumer_offsets`."""
 
+import asyncio
 import contextlib
 import json
 import re
 from collections.abc import Iterator
 
+import aiokafka
 from clock_jumps import ask
 from confluent_kafka import KafkaError, TopicPartition
 from disks import store
@@ -98,6 +100,39 @@ def test_a_group_whose_offset_a_repair_has_removed_begins_at_the_log_start() -> 
 
         repair(cluster, node, b"commit-of-d")
         assert fetch(node, "d") == 3
+
+
+async def aiokafka_position(node: Node, group: str, within_s: float) -> int | None:
+    """`None` if it has none within this time. Its default is the end."""
+    async with aiokafka.AIOKafkaConsumer(bootstrap_servers=node.bootstrap, group_id=group, enable_auto_commit=False) as client:
+        partition = aiokafka.TopicPartition("records", 0)
+        client.assign([partition])
+        try:
+            return await asyncio.wait_for(client.position(partition), within_s)
+        except TimeoutError:
+            return None
+
+
+def test_neither_aiokafka_nor_a_reset_to_current_takes_a_lost_offset_for_none() -> None:
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        create(node, OFFSETS, "1", COMPACT)
+        create(node, "records", "1")
+        write(node, "records", "record", 10)
+        commit(node, "a", 5)
+        commit(node, "b", 6)
+        assert node.stop() == 0
+        damage(node, b"commit-of-a")
+        cluster.restart(node)
+
+        assert asyncio.run(aiokafka_position(node, "b", 60)) == 6
+        assert asyncio.run(aiokafka_position(node, "a", 3)) is None
+
+        assert node.stop() == 0
+        store(node, "repair", "--yes")
+        cluster.restart(node)
+        plan = tool("consumer-groups", "--group", "a", "--topic", "records", "--reset-offsets", "--to-current", "--export", "--dry-run", node=node)
+        assert "records,0,0" in plan.split(), plan
 
 
 def test_offsets_count_as_lost_only_if_no_replica_has_them() -> None:

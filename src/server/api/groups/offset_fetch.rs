@@ -132,9 +132,11 @@ async fn fetch_alone(
             response.with_topics(shown.chain(refused).map(alone).collect())
         }
         Err(error) if context.api_version >= GROUP_ERROR_VERSION => {
-            let may_ask_again = topics.filter(|_| context.connection.is_librdkafka());
-            let again = to_ask_again(may_ask_again, error).into_iter().map(alone).collect();
-            response.with_error_code(error.code()).with_topics(again)
+            let told = match context.connection.is_librdkafka() {
+                true => to_ask_again(topics, error),
+                false => with_passing_error(topics, error),
+            };
+            response.with_error_code(error.code()).with_topics(told.into_iter().map(alone).collect())
         }
         Err(error) => {
             let failed = topics.unwrap_or_default().into_iter().map(|topic| failed_topic(topic, error));
@@ -158,6 +160,18 @@ fn to_ask_again(topics: Option<Vec<FetchTopic>>, error: ResponseError) -> Vec<Fe
         partitions: topic.partitions.into_iter().map(again).collect(),
     };
     topics.unwrap_or_default().into_iter().map(topic).collect()
+}
+
+/// aiokafka reads only the errors of partitions, and takes one that is not named for one without an offset. With
+/// Kafka's answer, it would follow `auto.offset.reset`.
+fn with_passing_error(topics: Option<Vec<FetchTopic>>, error: ResponseError) -> Vec<FetchedTopic> {
+    let error = match error {
+        ResponseError::NotCoordinator | ResponseError::CoordinatorLoadInProgress => error,
+        // aiokafka tries again only after those two.
+        ResponseError::CoordinatorNotAvailable => ResponseError::NotCoordinator,
+        _ => return Vec::new(),
+    };
+    topics.unwrap_or_default().into_iter().map(|topic| failed_topic(topic, error)).collect()
 }
 
 /// Without an error for the whole response, every partition gets it.

@@ -241,11 +241,20 @@ async fn classic_group(client: &Client, group_id: &str, group: DescribedGroup) -
 
 /// All committed offsets of a group.
 pub async fn committed(client: &Client, group_id: &str) -> Result<BTreeMap<Partition, Position>, Fault> {
+    committed_in(client, group_id, None).await
+}
+
+/// `None` stands for all partitions. Only for named ones, Ottla notices that an offset may be lost.
+pub async fn committed_in(
+    client: &Client,
+    group_id: &str,
+    partitions: Option<&[Partition]>,
+) -> Result<BTreeMap<Partition, Position>, Fault> {
     let connection =
         client.retry("listConsumerGroupOffsets", async || client.connection(&To::Group(group_id.to_owned())).await);
     // The request has two forms for different versions.
     let version = connection.await?.version_of::<OffsetFetchRequest>(NEWEST_BY_NAME)?;
-    let request = fetch_request(group_id, None, version);
+    let request = fetch_request(group_id, partitions, version);
     let answer = ask(client, group_id, &request, version, |answer| {
         answer.groups.first().map_or(answer.error_code, |group| group.error_code)
     })

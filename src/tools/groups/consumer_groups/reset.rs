@@ -169,7 +169,9 @@ pub(crate) async fn offsets(
         return from_file(client, parsed, terminal, group_id, path).await;
     }
     if parsed.has(TO_CURRENT) {
-        let committed = committed(client, group_id).await?;
+        let named = Vec::from_iter(partitions.iter().cloned());
+        let committed = cluster::committed_in(client, group_id, Some(&named)).await;
+        let committed = committed.map_err(wrapped_cause("listConsumerGroupOffsets"))?;
         let (with, without): (BTreeSet<Partition>, BTreeSet<Partition>) =
             partitions.iter().cloned().partition(|partition| committed.contains_key(partition));
         let mut current = all(&without, ends(client, &without, LATEST).await?, "ending offset")?;
