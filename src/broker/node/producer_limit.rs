@@ -23,6 +23,11 @@ pub(super) async fn keep(broker: Arc<Broker>) {
 fn enforce(broker: &Broker) {
     let limit = usize::try_from(broker.config().producer_ids_max).unwrap_or(usize::MAX);
     let partitions = broker.replicas.partitions();
+    // Their producers repeat their last batches for as long as this lasts. That also protects them from their expiry.
+    for partition in partitions.iter().filter(|partition| !partition.is_writable()) {
+        partition.log().hold_retry_window();
+    }
+
     let counts = partitions.iter().map(|partition| partition.log().producer_count()).collect();
     let Some(share) = share_of_each(counts, limit) else { return };
 

@@ -155,9 +155,6 @@ async fn producers(broker: Arc<Broker>) {
         let expiration_ms = i64::from(broker.config().producer_id_expiration_ms);
         let now_ms = time.now_for_ms(expiration_ms);
         for partition in broker.replicas.partitions() {
-            if !partition.is_writable() {
-                partition.log().hold_retry_window();
-            }
             if let Err(error) = partition.log().expire_producers(now_ms, expiration_ms) {
                 warn!(topic = %partition.topic(), partition = partition.id().partition, %error, "cannot remove idle producers");
             }
