@@ -64,11 +64,20 @@ impl Orphans {
 
 impl Cluster {
     /// What brokers have of partitions that nobody leads, if this node leads the quorum.
-    pub async fn ends_of_orphans(&self) -> Arc<LogEnds> {
-        match self.part() {
-            Part::Voter(voter) if self.is_leader() => voter.orphans.settled(|| self.image(), |_, _| true).await,
-            _ => Arc::default(),
+    ///
+    /// A broker that has just started may need long to tell, and have most records. So this waits until `deadline`,
+    /// unless it may run an older version.
+    pub async fn ends_of_orphans(&self, concerns: impl Fn(&Topic) -> bool, deadline: Instant) -> Arc<LogEnds> {
+        while let Part::Voter(voter) = self.part()
+            && self.is_leader()
+        {
+            let told = voter.orphans.settled(|| self.image(), |_, topic| concerns(topic)).await;
+            let image = self.image();
+            if Instant::now() >= deadline || !image.elects_only_with_proof() || !told.is_awaited(&image, &concerns) {
+                return told;
+            }
         }
+        Arc::default()
     }
 
     /// Tells the quorum's leader what this broker has of all partitions that nobody leads.

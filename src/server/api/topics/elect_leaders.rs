@@ -5,13 +5,14 @@ use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, deadline, within};
-use crate::cluster::ApiError;
 use crate::cluster::decide::elections::{self, Election};
+use crate::cluster::{ApiError, Topic};
 
 /// First version with an error for the whole request.
 const WHOLE_ERROR_VERSION: i16 = 1;
@@ -44,7 +45,12 @@ async fn elect(broker: &Broker, context: &RequestContext, request: ElectLeadersR
         .as_ref()
         .map(|topics| topics.iter().map(|topic| (topic.topic.as_str().to_owned(), topic.partitions.clone())).collect());
     let ends = match election {
-        Election::Unclean => broker.cluster.ends_of_orphans().await,
+        Election::Unclean => {
+            let names: Option<HashSet<&str>> = topics.as_ref().map(|all| all.iter().map(|(name, _)| &**name).collect());
+            let concerns = |topic: &Topic| names.as_ref().is_none_or(|names| names.contains(&*topic.name));
+            // The other half is for the election.
+            broker.cluster.ends_of_orphans(concerns, deadline(request.timeout_ms / 2)).await
+        }
         Election::Preferred | Election::Online => Arc::default(),
     };
     let proposal =
