@@ -139,6 +139,19 @@ def alone(s: Session) -> None:
 
 
 @scenario("ShareGroupHeartbeat")
+def a_session_ends_with_records(s: Session) -> None:
+    """That uses up one of their deliveries (KAFKA-19972)."""
+    topic = s.topic("read")[0]
+    s.append(topic, (b"1", b"2"))
+    group = Members(s, topic)
+    group.join("joins", "a")
+    group.until_assigned("a")
+    group.until_served("a")
+    group.fetch("ends its session", "a", session=LAST, partitions=())
+    group.fetch("gets them again", "a", session=FIRST, MaxWaitMs=10_000)
+
+
+@scenario("ShareGroupHeartbeat")
 def without_records(s: Session) -> None:
     """A member learns that its partitions work before there are records, and a fetch of 0 bytes does not wait."""
     topic = s.topic("read", partitions=2)[0]

@@ -372,7 +372,7 @@ impl Delivery {
                     Answer::Reject => limits.given_up(),
                     Answer::Gap => Fate::Archived,
                 };
-                self.decide(first, last, to, 0, limits, &mut change);
+                self.decide(first, last, to, limits, &mut change);
             }
         }
         Ok(Some(change).filter(|change| !change.batches.is_empty()))
@@ -392,13 +392,14 @@ impl Delivery {
         if all_held { Ok(()) } else { Err(AcknowledgeError::NotHeld) }
     }
 
-    /// The member has left. Unlocks its records.
+    /// The member has left. Unlocks its records. Their delivery counts, because one of them may have crashed it
+    /// (KAFKA-19972).
     pub fn release(&mut self, by: &str, limits: &Limits) -> Option<Change> {
         let theirs = self.runs.iter().filter(|(_, run)| matches!(&run.lot, Lot::Held(hold) if *hold.by == *by));
         let theirs: Vec<Span> = theirs.map(|(first, run)| (*first, run.last)).collect();
         let mut change = self.begin_change();
         for (first, last) in theirs {
-            self.decide(first, last, Fate::Available, -1, limits, &mut change);
+            self.decide(first, last, Fate::Available, limits, &mut change);
         }
         Some(change).filter(|change| !change.batches.is_empty())
     }
@@ -409,13 +410,12 @@ impl Delivery {
     }
 
     /// Locked records get this state when it is stored.
-    fn decide(&mut self, first: i64, last: i64, to: Fate, more_deliveries: i16, limits: &Limits, change: &mut Change) {
+    fn decide(&mut self, first: i64, last: i64, to: Fate, limits: &Limits, change: &mut Change) {
         let Change { id, batches } = change;
         let cause = if to == Fate::Available { Cause::DeliveredTooOften } else { Cause::Rejected };
         let mut at = first;
         self.set(first, last, |run| {
             if let Lot::Held(hold) = &run.lot {
-                run.deliveries = (run.deliveries + more_deliveries).max(0);
                 let to = if to == Fate::Available { limits.unlocked(run.deliveries) } else { to };
                 let delivery_count = run.deliveries;
                 batches.push(StateBatch { first_offset: at, last_offset: run.last, fate: to, delivery_count });

@@ -105,12 +105,12 @@ fn records_are_free_when_their_time_is_over_and_given_up_after_some_deliveries()
 }
 
 #[test]
-fn a_member_that_goes_gives_back_what_it_never_had() {
+fn a_member_that_goes_gives_its_records_back() {
     let mut delivery = fresh(0);
     acquire(&mut delivery, "a", &[(0, 9)], &MANY, 0);
     let change = delivery.release("a", &LIMITS).unwrap();
     delivery.settle(&change, true, &LIMITS, 0);
-    assert_eq!(acquire(&mut delivery, "b", &[(0, 9)], &MANY, 0), [(0, 9, 1)]);
+    assert_eq!(acquire(&mut delivery, "b", &[(0, 9)], &MANY, 0), [(0, 9, 2)]);
     assert_eq!(delivery.release("a", &LIMITS), None);
 }
 
