@@ -1,7 +1,9 @@
-//! No batch of an idempotent producer overtakes one that was refused. librdkafka would report both as delivered.
+//! No batch of an idempotent producer overtakes one that was refused: librdkafka would report both as delivered. And no
+//! new batch passes for the retry of an earlier one.
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use std::time::Duration;
 
@@ -99,4 +101,23 @@ fn a_connection_with_too_many_refusals_answers_and_then_takes_no_more_batches() 
     client.send(PRODUCE, &produce_request("topic", 0, batch((7, 0, 1), &["1"]))).unwrap();
     assert!(client.is_closed_within(PATIENCE));
     assert!(broker.client().read_all("topic", 0, 0).is_empty());
+}
+
+#[test]
+fn new_records_with_old_sequence_numbers_are_no_retry() {
+    let broker = Embedded::start(&[]);
+    let mut client = broker.client();
+    client.create_topic("topic", 1, &[("compression.type", "gzip")]);
+
+    // Together, so that the first batch is still queued.
+    let sent = [(1000, "first"), (1000, "other"), (2000, "first")].map(|(timestamp_ms, value)| {
+        let records = batch_at((7, 0, 0), &[(timestamp_ms, value.into())]);
+        client.send(PRODUCE, &produce_request("topic", 0, records)).unwrap()
+    });
+    let codes = sent.map(|id| {
+        client.receive::<ProduceRequest>(PRODUCE, id).unwrap().responses[0].partition_responses[0].error_code
+    });
+
+    assert_eq!(codes, [0, ResponseError::OutOfOrderSequenceNumber.code(), 0]);
+    assert_eq!(client.read_all("topic", 0, 0), [(0, Bytes::from("first"))]);
 }

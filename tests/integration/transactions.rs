@@ -144,6 +144,24 @@ fn consumers_see_whole_transactions_or_nothing() {
     }
 }
 
+/// KafkaJS takes its sequence numbers back if another partition of the request has failed.
+#[test]
+fn a_record_does_not_pass_for_the_retry_of_an_aborted_one() {
+    let broker = Embedded::start(&[]);
+    let mut client = broker.client();
+    client.create_topic("topic", 1, &[]);
+    let mut producer = Producer::start(&mut client, false);
+    assert_eq!(producer.add(&mut client, "topic"), 0);
+    for _ in ["the first try", "its retry"] {
+        assert_eq!(producer.send(&mut client, "topic", "a"), 0);
+        producer.sequence = 0;
+    }
+    producer.end(&mut client, false);
+
+    eventually("the next transaction", || (producer.add(&mut client, "topic") == 0).then_some(()));
+    assert_eq!(producer.send(&mut client, "topic", "a"), ResponseError::OutOfOrderSequenceNumber.code());
+}
+
 #[test]
 fn a_newer_producer_ends_the_transaction_of_the_one_before() {
     let broker = Embedded::start(&[]);

@@ -36,7 +36,9 @@ use thiserror::Error;
 use super::append::BatchInfo;
 use super::compaction;
 use super::epochs::{self, EpochEntry, Epochs};
-use super::producers::{self, AppendOrigin, BatchMetadata, Checked, ProducerEntry, ProducerError, Producers};
+use super::producers::{
+    self, AppendOrigin, BatchMetadata, Checked, ProducerBatch, ProducerEntry, ProducerError, Producers,
+};
 use super::removal::Reason;
 use super::retry_window::RetryWindow;
 use super::transactions::LastAborted;
@@ -578,6 +580,14 @@ impl PartitionLog {
         let mut state = self.state.lock();
         self.loaded(&mut state)?.producers.refused.note(producer_id, producer_epoch, sequence);
         Ok(())
+    }
+
+    /// Where the batch begins that this one would be taken for, and whether that one is in an open transaction.
+    pub fn find_duplicate(&self, batch: &ProducerBatch) -> Result<Option<(i64, bool)>, LogError> {
+        let mut state = self.state.lock();
+        let Some(entry) = self.loaded(&mut state)?.producers.get(batch.producer_id) else { return Ok(None) };
+        let is_open = |offset| entry.current_txn_first_offset.is_some_and(|first_offset| first_offset <= offset);
+        Ok(entry.find_duplicate(batch).map(|found| (found.first_offset(), is_open(found.last_offset))))
     }
 
     /// Whether a later batch of this producer would overtake the one with this sequence number.

@@ -490,7 +490,7 @@ impl ProducerEntry {
         producer_epoch != self.producer_epoch || sequence == increment_sequence(self.last_sequence(), 1)
     }
 
-    fn find_duplicate(&self, batch: &ProducerBatch) -> Option<BatchMetadata> {
+    pub(super) fn find_duplicate(&self, batch: &ProducerBatch) -> Option<BatchMetadata> {
         if batch.producer_epoch != self.producer_epoch {
             return None;
         }

@@ -7,11 +7,11 @@ use kafka_protocol::ResponseError;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use uuid::Uuid;
 
 use super::produce_in_transaction::Confirmed;
-use super::retries::{Condition, would_store_twice};
+use super::retries::{Condition, READ_TIMEOUT, would_store_twice};
 use super::{fetch, produce_in_transaction, schema_validation};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
@@ -403,6 +403,12 @@ async fn append_valid(
         }
         Some(Condition::Fenced) => return Err(fenced_after_repair()),
     }
+    if let Some(producer) = info.producer.filter(|_| context.connection.may_reuse_sequences()) {
+        let duplicate = partition.log().find_duplicate(&producer);
+        if let Some(duplicate) = duplicate.map_err(|error| replica_failure(&error.into(), partition))? {
+            Box::pin(check_is_retry(broker, partition, &records, duplicate)).await?;
+        }
+    }
     let (appended, wait) = partition
         .queue(records, &[info], AppendOrigin::Client, acks, -1, memory)
         .map_err(|error| replica_failure(&error, partition))?;
@@ -428,6 +434,32 @@ fn check_not_overtaking(partition: &Partition, header: &BatchHeader, earlier: i3
         Err(error) => error,
     };
     Err(replica_failure(&ReplicaError::Log(error), partition))
+}
+
+/// Kafka takes any batch with the sequence numbers of a stored one for its retry. But after an error, KafkaJS, Sarama and
+/// franz-go can give these numbers to new records. Those would be acknowledged, and never stored.
+async fn check_is_retry(
+    broker: &Broker,
+    partition: &Partition,
+    records: &[u8],
+    (base_offset, is_in_open_transaction): (i64, bool),
+) -> Result<(), Failure> {
+    let batch = BatchView::parse(records).map_err(|error| batch_failure(&error, partition.start_offset()))?;
+    let (error, cause) = if batch.header.attributes.is_transactional() && !is_in_open_transaction {
+        // After an abort, an application sends the same records again.
+        (ResponseError::OutOfOrderSequenceNumber, "belongs to an earlier transaction")
+    } else {
+        let differs = partition.has_other_records_than(&batch, base_offset, &broker.search_memory);
+        match timeout(READ_TIMEOUT, differs).await {
+            Ok(Ok(false)) => return Ok(()),
+            Ok(Ok(true)) => (ResponseError::OutOfOrderSequenceNumber, "has other records"),
+            Ok(Err(_)) | Err(_) => (ResponseError::KafkaStorageError, "cannot be read"),
+        }
+    };
+
+    let detail = format!("the batch at offset {base_offset} has this producer's sequence numbers already, but {cause}");
+    let log_start_offset = partition.start_offset();
+    Err(Failure { message: Some(detail.clone()), detail, log_start_offset, ..Failure::of(error) })
 }
 
 fn fenced_after_repair() -> Failure {

@@ -19,7 +19,7 @@ use crate::types::budget::Budget;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// The connection's later requests wait meanwhile.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long clients retry a batch by default: 5 minutes in librdkafka, 2 in Java.
 const REMEMBERED_FOR: Duration = Duration::from_secs(300);
 

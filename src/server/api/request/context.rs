@@ -152,6 +152,11 @@ impl Connection {
         self.software.read().as_ref().is_some_and(|(software, _)| software.is_librdkafka())
     }
 
+    /// Java's producer and librdkafka begin a new epoch when they give a batch up.
+    pub fn may_reuse_sequences(&self) -> bool {
+        self.software.read().as_ref().is_none_or(|(software, _)| !software.is_java() && !software.is_librdkafka())
+    }
+
     /// Sets the client library, and counts it in `counts` while the connection is open.
     pub fn set_software(&self, software: ClientSoftware, counts: &Arc<SoftwareCounts>) {
         let mut place = self.software.write();
