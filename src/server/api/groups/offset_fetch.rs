@@ -69,7 +69,8 @@ pub async fn handle(
         };
         let answered = match fetched {
             Ok(fetched) => {
-                let shown = fetched.into_iter().filter(|topic| named_topics || shows(&access, topic));
+                let shown =
+                    for_client(context, fetched).into_iter().filter(|topic| named_topics || shows(&access, topic));
                 let told = shown.chain(refused).filter_map(|topic| one_of_many(&image, context.api_version, topic));
                 answered.with_topics(told.chain(unknown).collect())
             }
@@ -128,7 +129,8 @@ async fn fetch_alone(
     };
     match fetched {
         Ok(fetched) => {
-            let shown = fetched.into_iter().filter(|topic| topics.is_some() || shows(access, topic));
+            let shown =
+                for_client(context, fetched).into_iter().filter(|topic| topics.is_some() || shows(access, topic));
             response.with_topics(shown.chain(refused).map(alone).collect())
         }
         Err(error) if context.api_version >= GROUP_ERROR_VERSION => {
@@ -143,6 +145,18 @@ async fn fetch_alone(
             response.with_topics(failed.map(alone).collect())
         }
     }
+}
+
+/// If its assignment changes while it waits for a transaction, librdkafka takes the offset beside that error. With Kafka's
+/// -1, it would follow `auto.offset.reset`.
+fn for_client(context: &RequestContext, mut fetched: Vec<FetchedTopic>) -> Vec<FetchedTopic> {
+    if context.connection.is_librdkafka() {
+        let partitions = fetched.iter_mut().flat_map(|topic| &mut topic.partitions);
+        for unstable in partitions.filter(|one| one.error == Some(ResponseError::UnstableOffsetCommit)) {
+            unstable.offset = ASK_AGAIN;
+        }
+    }
+    fetched
 }
 
 /// What librdkafka must find beside the error of a group whose coordinator has moved, or is not ready. Kafka names no partitions then, and librdkafka asks again only

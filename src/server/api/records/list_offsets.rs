@@ -109,6 +109,7 @@ pub async fn handle(
             let found = found.inspect_err(|error| {
                 context.refused(*error, &format!("{}-{}", topic.name.as_str(), wanted.partition_index), error);
             });
+            let found = found.map_err(|error| error_for_client(context, wanted, error));
             answered.partitions.push(partition_response(wanted, found, context.api_version));
         }
         if !answered.partitions.is_empty() {
@@ -116,6 +117,13 @@ pub async fn handle(
         }
     }
     response
+}
+
+/// Another broker may know a new partition earlier than its leader. librdkafka would give up its wish to begin at the
+/// start, and follow `auto.offset.reset`.
+fn error_for_client(context: &RequestContext, wanted: &ListOffsetsPartition, error: ResponseError) -> ResponseError {
+    let is_start_unknown = error == ResponseError::UnknownTopicOrPartition && wanted.timestamp == EARLIEST;
+    if is_start_unknown && context.connection.is_librdkafka() { ResponseError::NotLeaderOrFollower } else { error }
 }
 
 /// How long a request may wait for the bucket (KIP-1075).
