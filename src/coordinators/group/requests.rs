@@ -22,6 +22,8 @@ pub struct CommitRequest {
     pub retention_ms: Option<i64>,
     /// The version of the request. It decides which errors the client knows.
     pub version: i16,
+    /// The client is known to commit the leader epoch that it has fetched, and to check none.
+    pub passes_epochs_on: bool,
     pub topics: Vec<CommitTopic>,
 }
 

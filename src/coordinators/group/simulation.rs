@@ -243,6 +243,7 @@ pub fn commit_request(group: &str, member: &str, generation: i32, offset: i64) -
         generation,
         retention_ms: None,
         version: 9,
+        passes_epochs_on: false,
         topics: vec![CommitTopic {
             name: "topic".into(),
             topic_id: TOPIC_ID,

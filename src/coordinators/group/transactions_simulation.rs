@@ -100,6 +100,7 @@ async fn members_of_classic_groups_commit_also_during_a_rebalance() {
     let asked = |member_id: &str, instance: Option<&str>, generation| CommitRequest {
         instance_id: instance.map(Arc::from),
         version: 4,
+        passes_epochs_on: false,
         ..commit_request(GROUP, member_id, generation, 1)
     };
     // The member has joined, and has no assignment yet.

@@ -192,6 +192,7 @@ impl Node {
             generation: -1,
             retention_ms: None,
             version: 5,
+            passes_epochs_on: false,
             topics: vec![CommitTopic { name: TOPIC.into(), topic_id, partitions }],
         }
     }

@@ -57,6 +57,18 @@ async fn a_member_commits_nothing_beyond_a_loss_and_is_fenced_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_that_only_passes_leader_epochs_on_is_fenced_whatever_its_version() {
+    let (mut world, member) = member_at(3, NEW).await;
+    let mut request = commit_request(GROUP, &member.member_id, member.generation, 10);
+    (request.version, request.passes_epochs_on) = (NEW, true);
+    world.coordinator.commit_offsets(request).await.unwrap();
+
+    world.topics(|topics| topics.lose_tail("topic"));
+    correct(&world).await.unwrap();
+    assert_eq!(commit(&world, &member, NEW, 25).await, Err(UnknownMemberId));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_that_checks_leader_epochs_stays() {
     let (mut world, member) = member_at(10, NEW).await;
     world.topics(|topics| topics.lose_tail("topic"));

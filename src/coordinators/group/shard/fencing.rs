@@ -36,6 +36,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 impl GroupShard {
     /// When the consumer that reads from this commit on would not notice a lost tail (KIP-320).
     pub(super) fn fencing_of(&self, request: &CommitRequest, key: &OffsetKey, leader_epoch: LeaderEpoch) -> Fencing {
+        if request.passes_epochs_on {
+            return Fencing::Always;
+        }
         if leader_epoch >= 0 {
             return if request.version < CHECKED_EPOCH_VERSION { Fencing::Always } else { Fencing::Never };
         }

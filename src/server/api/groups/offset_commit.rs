@@ -46,6 +46,7 @@ pub async fn handle(
         generation: request.generation_id_or_member_epoch,
         retention_ms: Some(request.retention_time_ms).filter(|ms| *ms != DEFAULT_RETENTION_MS),
         version: context.api_version,
+        passes_epochs_on: context.connection.software().is_some_and(|software| software.is_sarama()),
         topics,
     };
     drop(request);

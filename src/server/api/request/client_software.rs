@@ -19,6 +19,10 @@ impl ClientSoftware {
         self.name.contains("rdkafka") || self.version.contains("rdkafka")
     }
 
+    pub fn is_sarama(&self) -> bool {
+        &*self.name == "sarama"
+    }
+
     pub fn is_java(&self) -> bool {
         &*self.name == "apache-kafka-java"
     }

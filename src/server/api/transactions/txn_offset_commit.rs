@@ -91,6 +91,7 @@ async fn commit(
         generation: request.generation_id,
         retention_ms: None,
         version: context.api_version,
+        passes_epochs_on: false,
         topics,
     };
     let (id, group_id) = (copied(&request.transactional_id), Arc::clone(&asked.group_id));
