@@ -1,6 +1,7 @@
 //! Fetch v0-18 (KIP-74, KIP-227, KIP-320, KIP-516): reads the partitions one after the other within the request's
 //! limits, and waits if there are too few bytes.
 
+mod aborted_order;
 mod followers;
 mod job;
 mod mending;
@@ -34,9 +35,10 @@ use crate::replica::Partition;
 use crate::replica::mender::MENDER_ID;
 use crate::replica::partition::ReplicaError;
 use crate::security::acl::Operation;
+use crate::types::blocking::may_block;
 use crate::types::budget::Reservation;
 use crate::types::piece::Piece;
-use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
+use crate::types::{BrokerId, TopicIdPartition};
 
 /// From this version on, consumers may read from followers (KIP-392).
 const ANY_REPLICA_VERSION: i16 = 11;
@@ -428,7 +430,19 @@ pub fn endpoints(broker: &Broker, context: &RequestContext, leaders: &[BrokerId]
     nodes.map(|node| NodeEndpoint { node_id: node.id, host: node.host, port: node.port, rack: node.rack }).collect()
 }
 
-fn partition_reply(context: &RequestContext, wanted: &FetchPartition, params: &Params, read: Read) -> PartitionReply {
+fn partition_reply(
+    context: &RequestContext,
+    wanted: &FetchPartition,
+    params: &Params,
+    mut read: Read,
+) -> PartitionReply {
+    if read.aborted.len() > 1
+        && context.connection.software().is_none()
+        && may_block(|| aborted_order::sort(&mut read.aborted, wanted.fetch_offset, &read.records.pieces)).is_err()
+    {
+        read = Read::failed(ResponseError::KafkaStorageError);
+    }
+
     let storage_error = ResponseError::KafkaStorageError.code();
     let error_code = match read.error {
         code if code == storage_error && context.api_version <= NO_STORAGE_ERROR_VERSION => {

@@ -1,0 +1,51 @@
+//! The order of a fetch's aborted transactions, for KafkaJS.
+//!
+//! Kafka lists them in the order of their markers, and other clients sort them. KafkaJS does not: at each record, it takes
+//! only the head of the list. So it would deliver aborted records of a transaction that has ended after a later one.
+
+use std::collections::HashMap;
+use std::io;
+
+use crate::protocol::record_batch::Batches;
+use crate::types::piece::Piece;
+
+/// Sorts producers and first offsets by the first batch that a consumer sees of each. The first offset alone will not
+/// do: several transactions can have begun before `fetch_offset`. May block for a file.
+pub(super) fn sort(aborted: &mut [(i64, i64)], fetch_offset: i64, pieces: &[Piece]) -> io::Result<()> {
+    let mut last_offsets: HashMap<i64, Vec<i64>> = HashMap::new();
+    for piece in pieces {
+        let bytes = piece.clone().into_memory()?;
+        let headers = Batches::new(&bytes).flatten().map(|batch| batch.header);
+        for header in headers.filter(|header| header.attributes.is_transactional() && header.record_count > 0) {
+            last_offsets.entry(header.producer_id).or_default().push(header.last_offset());
+        }
+    }
+
+    aborted.sort_by_cached_key(|(producer_id, first_offset)| {
+        let batches = last_offsets.get(producer_id).map_or(&[][..], Vec::as_slice);
+        let first_seen = batches.partition_point(|last_offset| *last_offset < fetch_offset.max(*first_offset));
+        batches.get(first_seen).copied().unwrap_or(i64::MAX)
+    });
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::batch_builder::BatchBuilder;
+
+    #[test]
+    fn transactions_are_listed_as_their_records_come() {
+        let batch = |(offset, producer_id)| {
+            let mut builder =
+                BatchBuilder::default().base_offset(offset).producer(producer_id, 0, 0).transactional(true);
+            builder.add(0, None, None, &[]);
+            Piece::Memory(builder.build().unwrap().freeze())
+        };
+        let pieces = [(10, 3), (11, 2), (12, 4), (13, 1), (14, 3)].map(batch);
+
+        let mut aborted = [(5, 0), (1, 5), (2, 7), (4, 12), (3, 10), (3, 14)];
+        sort(&mut aborted, 10, &pieces).unwrap();
+        assert_eq!(aborted, [(3, 10), (2, 7), (4, 12), (1, 5), (3, 14), (5, 0)]);
+    }
+}
