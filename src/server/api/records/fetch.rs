@@ -80,22 +80,13 @@ impl Params {
         }
     }
 
-    /// Whether this replica may answer OFFSET_OUT_OF_RANGE. A consumer that takes it for the leader then resets its
-    /// position, and would skip records that another replica or the bucket has. One that reads from a follower on purpose
-    /// asks the leader first (KIP-392), except aiokafka, which names no leader epoch.
+    /// Where a consumer must go that has chosen this follower (KIP-392), and asks for an offset that it lacks.
     ///
-    /// Returns the leader epoch if this replica leads.
-    fn check_may_deny_offset(
-        &self,
-        partition: &Partition,
-        wanted: &FetchPartition,
-    ) -> Result<Option<LeaderEpoch>, ReplicaError> {
-        let asks_leader_first = self.has_rack && wanted.current_leader_epoch >= 0;
-        match partition.check_leader(-1) {
-            Ok(leadership) => Ok(Some(leadership.leader_epoch)),
-            Err(_) if asks_leader_first && partition.leadership().leader != NO_LEADER => Ok(None),
-            Err(error) => Err(error),
-        }
+    /// Only the leader answers OFFSET_OUT_OF_RANGE. After that, some consumers reset their position at once, and would
+    /// skip records that the leader or the bucket has. After NOT_LEADER_OR_FOLLOWER, KafkaJS would stay here.
+    fn leader_to_prefer(&self, partition: &Partition) -> Option<BrokerId> {
+        let leader = partition.leadership().leader;
+        (self.has_rack && leader != NO_LEADER && partition.check_leader(-1).is_err()).then_some(leader)
     }
 
     /// The end of what this request may read.
@@ -192,7 +183,7 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
         limit_is_negative: request.max_bytes < 0,
         follower,
         leader_only: follower.is_some() || context.api_version < ANY_REPLICA_VERSION,
-        has_rack: !request.rack_id.is_empty(),
+        has_rack: follower.is_none() && !request.rack_id.is_empty(),
         near: if follower.is_some() { Vec::new() } else { near(&broker, &image, &request.rack_id) },
     };
     if let Some((replica, _)) = follower.filter(|_| !poses) {

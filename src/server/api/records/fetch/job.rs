@@ -233,8 +233,10 @@ impl Job<'_> {
                 Read { download: Some(Download::none()), ..offsets_of(partition, self.params) }
             }
             Err(error @ ReplicaError::Log(LogError::OffsetOutOfRange { .. })) => {
-                let error = self.params.check_may_deny_offset(partition, wanted).err().unwrap_or(error);
-                self.refused(partition, wanted, &error)
+                match self.params.leader_to_prefer(partition) {
+                    Some(leader) => Read { preferred_replica: Some(leader), ..offsets_of(partition, self.params) },
+                    None => self.refused(partition, wanted, &partition.check_leader(-1).err().unwrap_or(error)),
+                }
             }
             Err(error) => self.refused(partition, wanted, &error),
         }
@@ -508,10 +510,17 @@ fn begin_one(
     }
     // Also before the read, because this replica may have copied the records and lead when the read ends.
     if read.diverging.is_some() || wanted.fetch_offset > partition.log().end_offset() {
-        let leader_epoch = params.check_may_deny_offset(partition, wanted)?;
+        if let Some(leader) = params.leader_to_prefer(partition) {
+            return Ok(Begun {
+                read: Read { preferred_replica: Some(leader), diverging: None, ..read },
+                reading: None,
+            });
+        }
+
+        let leadership = partition.check_leader(-1)?;
         // A follower names this leader's epoch, and must be able to truncate while the quorum is down.
-        if let Some(leader_epoch) = leader_epoch.filter(|_| params.follower.is_none()) {
-            partition.check_no_successor(leader_epoch)?;
+        if params.follower.is_none() {
+            partition.check_no_successor(leadership.leader_epoch)?;
         }
     }
     if read.diverging.is_some() {
