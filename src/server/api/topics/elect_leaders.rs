@@ -17,6 +17,9 @@ use crate::cluster::{ApiError, Topic};
 /// First version with an error for the whole request.
 const WHOLE_ERROR_VERSION: i16 = 1;
 
+/// Sarama gives up after 30 s, whatever timeout it names.
+const LONGEST_WAIT_FOR_REPORTS_MS: i32 = 15_000;
+
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -49,7 +52,8 @@ async fn elect(broker: &Broker, context: &RequestContext, request: ElectLeadersR
             let names: Option<HashSet<&str>> = topics.as_ref().map(|all| all.iter().map(|(name, _)| &**name).collect());
             let concerns = |topic: &Topic| names.as_ref().is_none_or(|names| names.contains(&*topic.name));
             // The other half is for the election.
-            broker.cluster.ends_of_orphans(concerns, deadline(request.timeout_ms / 2)).await
+            let reports_by = deadline(LONGEST_WAIT_FOR_REPORTS_MS.min(request.timeout_ms / 2));
+            broker.cluster.ends_of_orphans(concerns, reports_by).await
         }
         Election::Preferred | Election::Online => Arc::default(),
     };
