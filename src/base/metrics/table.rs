@@ -362,9 +362,9 @@ metrics! {
     CLEANER_TIME_SINCE_LAST_RUN, "kafka_log_logcleanermanager_time_since_last_run_ms", Gauge, [], 1,
         "Milliseconds since Ottla last looked for a partition to compact.";
     UNCLEANABLE_PARTITIONS, "kafka_log_logcleanermanager_uncleanable_partitions_count", Gauge, ["logdirectory"], CLOSED,
-        "Partitions that cannot be compacted because they are damaged.";
+        "Partitions that cannot be compacted because a batch is damaged or unreadable.";
     UNCLEANABLE_BYTES, "kafka_log_logcleanermanager_uncleanable_bytes", Gauge, ["logdirectory"], CLOSED,
-        "Bytes that should be compacted, but are in damaged partitions.";
+        "Bytes that should be compacted, but are in uncleanable partitions.";
     CLEANER_RECOPY_PERCENT, "kafka_log_logcleaner_cleaner_recopy_percent", Gauge, [], 1,
         "Share of the read bytes that the last compaction kept, in percent. Kafka writes all of them again, Ottla only the runs that changed.";
     CLEANER_MAX_BUFFER_UTILIZATION, "kafka_log_logcleaner_max_buffer_utilization_percent", Gauge, [], 1,
