@@ -34,8 +34,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const ANY_ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// The disk budget evicts in small steps. They share one look at a segment.
 const SEEN_FOR: Duration = Duration::from_millis(200);
-/// The rest of an object may be evicted days after its first part. It can be damaged by then.
-const VERIFIED_FOR: Duration = Duration::from_secs(120);
+/// The rest of an object may be evicted days after its first part. It can be damaged by then. A slow partition evicts
+/// an object in hundreds of steps, which must share their downloads.
+const VERIFIED_FOR: Duration = Duration::from_secs(12 * 3600);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const MOST_SUSPECTS: usize = 4096;
 /// Enough for a follower to start over after the archive, and to fetch again.

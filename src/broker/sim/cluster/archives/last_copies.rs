@@ -470,7 +470,8 @@ async fn evict_in_two_steps() {
     replica.evict_below(offsets.start + 1).await.expect("an eviction");
     assert_eq!(replica.log().start_offset(), offsets.start + 1);
 
-    sleep(Duration::from_secs(130)).await;
+    tokio::time::advance(Duration::from_secs(13 * 3600)).await;
+    sleep(Duration::from_secs(30)).await;
     history.remote.objects.damage_range(&key, 40..41);
     replica.evict_below(offsets.end).await.expect("an answer");
     assert_eq!(replica.log().start_offset(), offsets.start + 1, "the last copy is gone");
