@@ -244,6 +244,41 @@ pub fn retain(
     builder.build()
 }
 
+/// The records that either of two compactions has left of one batch. It has no delete horizon.
+pub fn merge(
+    one: &BatchView<'_>,
+    other: &BatchView<'_>,
+    max_decompressed_bytes: usize,
+) -> Result<BytesMut, BatchError> {
+    let header = &one.header;
+    let mut builder = BatchBuilder::like(header, header.attributes.compression()?);
+    let mut add = |record: &Record<'_>| {
+        let headers: Vec<HeaderPair<'_>> = record.headers.iter().collect();
+        let delta = i32::try_from(record.offset.wrapping_sub(header.base_offset)).unwrap_or(i32::MAX);
+        builder.add_at(delta, record.timestamp_ms, record.key, record.value, headers.into_iter());
+    };
+
+    let mut records = RecordReader::new(one, max_decompressed_bytes)?;
+    let mut other_records = RecordReader::new(other, max_decompressed_bytes)?;
+    let mut next_other = other_records.next().transpose()?;
+    while let Some(record) = records.next().transpose()? {
+        while let Some(earlier) = next_other.filter(|other| other.offset <= record.offset) {
+            if earlier.offset < record.offset {
+                add(&earlier);
+            }
+            next_other = other_records.next().transpose()?;
+        }
+        add(&record);
+    }
+    while let Some(later) = next_other {
+        add(&later);
+        next_other = other_records.next().transpose()?;
+    }
+
+    builder.header.last_offset_delta = header.last_offset_delta;
+    builder.build()
+}
+
 /// A batch without records. It still gives its offsets and the last sequence of its producer.
 pub fn emptied(header: &BatchHeader) -> Result<BytesMut, BatchError> {
     let attributes = Attributes::new(Compression::None, header.timestamp_type())

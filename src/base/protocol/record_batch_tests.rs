@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::records::{self as kp, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions};
 
-use super::batch_builder::{BatchBuilder, rebuild};
+use super::batch_builder::{BatchBuilder, merge, rebuild, retain};
 use super::batch_error::{BatchError, RecordsRefused};
 use super::batch_validation::{BatchRules, produced_batch, validate};
 use super::compression::Compression;
@@ -434,4 +434,18 @@ fn an_empty_batch_stands_for_its_offsets() {
     batch.check_crc().unwrap();
     assert_eq!((batch.header.base_offset, batch.header.last_offset(), batch.header.record_count), (5, 9, 0));
     assert!(RecordBatchDecoder::decode(&mut bytes.clone()).unwrap().records.is_empty());
+}
+
+#[test]
+fn two_compactions_of_a_batch_are_merged() {
+    let mut builder = BatchBuilder::new(Compression::Gzip).base_offset(70).producer(7, 0, 3);
+    (0..6).for_each(|number| builder.add(NOW_MS + number, Some(&[number as u8]), None, &[(b"h", None)]));
+    let whole = builder.build().unwrap();
+    let whole = BatchView::parse(&whole).unwrap();
+    let left = |offsets: &[i64]| retain(&whole, None, ROOM, |record| offsets.contains(&record.offset)).unwrap();
+
+    let (one, other) = (left(&[71, 73]), left(&[70, 73, 74]));
+    let (one, other) = (BatchView::parse(&one).unwrap(), BatchView::parse(&other).unwrap());
+    assert_eq!(merge(&one, &other, ROOM).unwrap(), left(&[70, 71, 73, 74]));
+    assert_eq!(merge(&other, &one, ROOM).unwrap(), left(&[70, 71, 73, 74]));
 }

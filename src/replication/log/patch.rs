@@ -22,6 +22,7 @@ use self::remains::Remains;
 use super::partition_log::Place;
 use super::transactions::AbortedTransaction;
 use super::{LogError, PartitionLog};
+use crate::protocol::batch_builder::merge;
 use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::{BatchHeader, BatchView, Batches, NO_TIMESTAMP, TimestampType, empty_batch, stamp};
 use crate::protocol::records::RecordReader;
@@ -55,6 +56,8 @@ pub struct Patch {
     /// Whether added batches replace those of which compaction has left other records, even if these are more.
     pub replaces_compacted: bool,
     pub source: Source,
+    /// Whether the source may lack records itself. Its batches then take none away.
+    pub is_source_partial: bool,
     /// Below this offset, added batches are committed where they come from, and no rewind has taken that back.
     pub source_committed_end: i64,
     /// The transactions that have no marker there, as [`Self::open_transactions`] has them.
@@ -160,6 +163,7 @@ impl PartitionLog {
             has_dropped: false,
             replaces_compacted: false,
             source: Source::Uncompared,
+            is_source_partial: false,
             source_committed_end: 0,
             open_at_source: Vec::new(),
             takes_only_deletions: false,
@@ -456,12 +460,31 @@ impl Patch {
             }
             if is_data && self.is_undecided(log, &header)? {
                 added.has_undecided = true;
-            } else if self.put(batch) {
+            } else if self.put(self.with_own_records(batch)?) {
                 self.added_bytes += header.size_bytes();
                 aborted_from.map_or(Ok(()), |first_offset| self.note_abort(log, &header, first_offset))?;
             }
         }
         Ok(added)
+    }
+
+    /// After a second unclean election, the leader can have compacted a value away that only this log still has.
+    fn with_own_records(&self, added: Batch) -> Result<Batch, LogError> {
+        let is_at_risk = |own: &&Batch| {
+            own.has_data()
+                && own.header.last_offset() == added.header.last_offset()
+                && own.is_compacted_otherwise_than(&added)
+        };
+        let own = self.batches.get(&added.header.base_offset).filter(is_at_risk);
+        let Some(own) = own.filter(|_| self.replaces_compacted && self.is_source_partial) else { return Ok(added) };
+
+        let (own_view, added_view) = (BatchView::parse(&own.bytes)?, BatchView::parse(&added.bytes)?);
+        let merged = Batch::parse(merge(&own_view, &added_view, DECOMPRESSED_BATCH_MAX_BYTES)?.freeze())?;
+        Ok(match merged.header.record_count {
+            count if count == own.header.record_count => own.clone(),
+            count if count == added.header.record_count => added,
+            _ => merged,
+        })
     }
 
     /// Logs that have diverged do not meet again. So both have one history up to the last batch that they share.

@@ -687,6 +687,7 @@ impl<'a> Attempt<'a> {
                 }
                 Some(_) => return Ok(Answer::Silent),
             }
+            patch.is_source_partial = data.error_code != 0;
             patch.source_committed_end = if self.partition.was_rewound_after(0) { 0 } else { data.high_watermark };
             patch.open_at_source = if undecided == Undecided::Take { Vec::new() } else { open_in(&data) };
             let added = match patch.add(self.partition.log(), &records, &aborted_in(&data)) {

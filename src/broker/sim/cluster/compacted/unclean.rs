@@ -141,6 +141,12 @@ fn a_compacted_partition_goes_back_as_a_whole_after_unclean_elections() {
     assert!(found.is_empty(), "repeat one with CLUSTER_SEED=N scripts/simulate.py goes_back_as_a_whole: {found:#?}");
 }
 
+/// A follower begins its refill before its leader has got a value back from it.
+#[test]
+fn a_refill_from_a_leader_that_lacks_a_value_keeps_it() {
+    assert_eq!(finding(710_032), None);
+}
+
 #[test]
 fn unclean_histories_find_a_log_that_is_not_refilled() {
     let found = OldBug::CompactedBeforeRewind.put_back(|| (0..10).find_map(finding));
