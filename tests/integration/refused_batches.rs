@@ -110,14 +110,16 @@ fn new_records_with_old_sequence_numbers_are_no_retry() {
     client.create_topic("topic", 1, &[("compression.type", "gzip")]);
 
     // Together, so that the first batch is still queued.
-    let sent = [(1000, "first"), (1000, "other"), (2000, "first")].map(|(timestamp_ms, value)| {
-        let records = batch_at((7, 0, 0), &[(timestamp_ms, value.into())]);
+    let batches = [(0, "first"), (0, "other"), (0, "other"), (0, "first"), (1, "next"), (0, "too late")];
+    let sent = Vec::from_iter((1000..).zip(batches).map(|(timestamp_ms, (sequence, value))| {
+        let records = batch_at((7, 0, sequence), &[(timestamp_ms, value.into())]);
         client.send(PRODUCE, &produce_request("topic", 0, records)).unwrap()
-    });
-    let codes = sent.map(|id| {
+    }));
+    let codes = Vec::from_iter(sent.into_iter().map(|id| {
         client.receive::<ProduceRequest>(PRODUCE, id).unwrap().responses[0].partition_responses[0].error_code
-    });
+    }));
 
-    assert_eq!(codes, [0, ResponseError::OutOfOrderSequenceNumber.code(), 0]);
-    assert_eq!(client.read_all("topic", 0, 0), [(0, Bytes::from("first"))]);
+    assert_eq!(codes, [0, 0, 0, 0, 0, ResponseError::OutOfOrderSequenceNumber.code()]);
+    let values: Vec<Bytes> = client.read_all("topic", 0, 0).into_iter().map(|(_, value)| value).collect();
+    assert_eq!(values, ["first", "other", "next"]);
 }

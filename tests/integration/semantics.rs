@@ -11,15 +11,16 @@ use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, D
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    BrokerId, CreatePartitionsRequest, DeleteRecordsRequest, FetchRequest, FetchResponse, MetadataRequest,
-    ProduceRequest,
+    ApiVersionsRequest, BrokerId, CreatePartitionsRequest, DeleteRecordsRequest, FetchRequest, FetchResponse,
+    MetadataRequest, ProduceRequest,
 };
 use kafka_protocol::records::TimestampType;
 use uuid::Uuid;
 
 use crate::broker::Embedded;
 use crate::client::{
-    Client, FETCH, PLAIN, PRODUCE, batch, batch_at, decode, fetch_request, lying_batch, produce_request, topic_name,
+    Client, FETCH, PLAIN, PRODUCE, batch, batch_at, decode, fetch_request, lying_batch, produce_request, text,
+    topic_name,
 };
 use crate::eventually;
 
@@ -365,4 +366,17 @@ fn a_batch_that_does_not_decode_is_no_damage_for_a_search_by_time() {
 
     let found = client.list_offset("trusting", 0, now_ms);
     assert_eq!((found.error_code, found.offset), (0, 0));
+}
+
+#[test]
+fn librdkafka_is_told_to_ask_again_for_the_start_of_an_unknown_partition() {
+    const EARLIEST: i64 = -2;
+    let broker = Embedded::start(&[]);
+    let mut client = broker.client();
+    let error = |client: &mut Client| ResponseError::try_from_code(client.list_offset("topic", 0, EARLIEST).error_code);
+    assert_eq!(error(&mut client), Some(ResponseError::UnknownTopicOrPartition));
+
+    let hello = ApiVersionsRequest::default().with_client_software_name(text("librdkafka"));
+    client.call(3, &hello.with_client_software_version(text("2.15.0")));
+    assert_eq!(error(&mut client), Some(ResponseError::NotLeaderOrFollower));
 }

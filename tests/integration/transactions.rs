@@ -25,6 +25,7 @@ fn id() -> TransactionalId {
 
 /// A transactional producer. With `raises_epoch`, each of its transactions has an epoch of its own (KIP-890).
 pub struct Producer {
+    name: TransactionalId,
     id: i64,
     epoch: i16,
     sequence: i32,
@@ -33,12 +34,17 @@ pub struct Producer {
 
 impl Producer {
     pub fn start(client: &mut Client, raises_epoch: bool) -> Self {
+        Self::named(client, ID, raises_epoch)
+    }
+
+    fn named(client: &mut Client, name: &str, raises_epoch: bool) -> Self {
+        let name = TransactionalId(text(name));
         eventually("a coordinator", || {
-            let request = FindCoordinatorRequest::default().with_key(text(ID)).with_key_type(1);
+            let request = FindCoordinatorRequest::default().with_key(name.0.clone()).with_key_type(1);
             (client.call(3, &request).error_code == 0).then_some(())
         });
         let request = InitProducerIdRequest::default()
-            .with_transactional_id(Some(id()))
+            .with_transactional_id(Some(name.clone()))
             .with_transaction_timeout_ms(60_000)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
@@ -46,14 +52,14 @@ impl Producer {
             let answer = client.call(5, &request);
             (answer.error_code == 0).then_some(answer)
         });
-        Self { id: begun.producer_id.0, epoch: begun.producer_epoch, sequence: 0, raises_epoch }
+        Self { name, id: begun.producer_id.0, epoch: begun.producer_epoch, sequence: 0, raises_epoch }
     }
 
     /// Old clients add partitions themselves.
     pub fn add(&self, client: &mut Client, topic: &str) -> i16 {
         let topic = AddPartitionsToTxnTopic::default().with_name(topic_name(topic)).with_partitions(vec![0]);
         let request = AddPartitionsToTxnRequest::default()
-            .with_v3_and_below_transactional_id(id())
+            .with_v3_and_below_transactional_id(self.name.clone())
             .with_v3_and_below_producer_id(ProducerId(self.id))
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![topic]);
@@ -64,7 +70,7 @@ impl Producer {
     pub fn send(&mut self, client: &mut Client, topic: &str, value: &str) -> i16 {
         let records = [(1_700_000_000_000, Bytes::copy_from_slice(value.as_bytes()))];
         let batch = encode((self.id, self.epoch, self.sequence), &records, Compression::None, true);
-        let request = produce_request(topic, 0, batch).with_transactional_id(Some(id()));
+        let request = produce_request(topic, 0, batch).with_transactional_id(Some(self.name.clone()));
         let version = if self.raises_epoch { PRODUCE } else { 11 };
         let error = client.call(version, &request).responses[0].partition_responses[0].error_code;
         self.sequence += i32::from(error == 0);
@@ -73,7 +79,7 @@ impl Producer {
 
     fn try_end(&self, client: &mut Client, commits: bool) -> (i16, i64, i16) {
         let request = EndTxnRequest::default()
-            .with_transactional_id(id())
+            .with_transactional_id(self.name.clone())
             .with_producer_id(ProducerId(self.id))
             .with_producer_epoch(self.epoch)
             .with_committed(commits);
@@ -144,6 +150,19 @@ fn consumers_see_whole_transactions_or_nothing() {
     }
 }
 
+#[test]
+fn a_transaction_with_its_own_epoch_begins_at_sequence_zero() {
+    let broker = Embedded::start(&[]);
+    let mut client = broker.client();
+    client.create_topic("topic", 1, &[]);
+    let mut producer = Producer::start(&mut client, true);
+
+    producer.sequence = 5;
+    assert_eq!(producer.send(&mut client, "topic", "a"), ResponseError::OutOfOrderSequenceNumber.code());
+    producer.sequence = 0;
+    assert_eq!(producer.send(&mut client, "topic", "a"), 0);
+}
+
 /// KafkaJS takes its sequence numbers back if another partition of the request has failed.
 #[test]
 fn a_record_does_not_pass_for_the_retry_of_an_aborted_one() {
@@ -160,6 +179,33 @@ fn a_record_does_not_pass_for_the_retry_of_an_aborted_one() {
 
     eventually("the next transaction", || (producer.add(&mut client, "topic") == 0).then_some(()));
     assert_eq!(producer.send(&mut client, "topic", "a"), ResponseError::OutOfOrderSequenceNumber.code());
+    assert_eq!(producer.send(&mut client, "topic", "b"), 0);
+
+    // The aborted batch comes once more, very late.
+    producer.sequence = 0;
+    assert_eq!(producer.send(&mut client, "topic", "a"), ResponseError::OutOfOrderSequenceNumber.code());
+    producer.end(&mut client, true);
+    assert_eq!(committed(&mut client, "topic"), ["b"]);
+}
+
+#[test]
+fn a_client_that_names_no_software_gets_aborted_transactions_in_the_order_of_their_records() {
+    let broker = Embedded::start(&[]);
+    let mut client = broker.client();
+    client.create_topic("topic", 1, &[]);
+    let mut producers = ["outer", "inner"].map(|name| Producer::named(&mut client, name, true));
+    for producer in &mut producers {
+        assert_eq!(producer.send(&mut client, "topic", "aborted"), 0);
+    }
+    for (ended, producer) in (1..).zip(producers.iter_mut().rev()) {
+        producer.end(&mut client, false);
+        eventually("its marker", || (client.list_offset("topic", 0, -1).offset == 2 + ended).then_some(()));
+    }
+    assert!(committed(&mut client, "topic").is_empty());
+
+    let fetched = client.call(FETCH, &fetch_request(&[("topic", 0, 0)], 0, 0).with_isolation_level(1));
+    let aborted = fetched.responses[0].partitions[0].aborted_transactions.iter().flatten();
+    assert_eq!(Vec::from_iter(aborted.map(|one| one.first_offset)), [0, 1]);
 }
 
 #[test]

@@ -19,6 +19,8 @@ pub struct BatchInfo {
     pub ends: Option<TransactionEnd>,
     /// For the first batch of a transaction: the number from [`super::PartitionLog::transaction_guard`].
     pub guard: Option<u64>,
+    /// The offset of the producer's last batch, if this one has its sequence numbers but is known to be no retry.
+    pub reuses_sequence_of: Option<i64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,7 +51,16 @@ impl BatchInfo {
             is_transactional: header.attributes.is_transactional(),
         });
         let last_offset_delta = header.last_offset_delta;
-        Self { position, last_offset_delta, timestamp_type, max_timestamp_ms, producer, ends: None, guard: None }
+        Self {
+            position,
+            last_offset_delta,
+            timestamp_type,
+            max_timestamp_ms,
+            producer,
+            ends: None,
+            guard: None,
+            reuses_sequence_of: None,
+        }
     }
 
     /// What the batch's own checksum covers, if `records` end with this batch.

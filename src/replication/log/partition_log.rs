@@ -37,7 +37,7 @@ use super::append::BatchInfo;
 use super::compaction;
 use super::epochs::{self, EpochEntry, Epochs};
 use super::producers::{
-    self, AppendOrigin, BatchMetadata, Checked, ProducerBatch, ProducerEntry, ProducerError, Producers,
+    self, AppendOrigin, BatchMetadata, Checked, ProducerBatch, ProducerEntry, ProducerError, Producers, SameSequence,
 };
 use super::removal::Reason;
 use super::retry_window::RetryWindow;
@@ -582,12 +582,11 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Where the batch begins that this one would be taken for, and whether that one is in an open transaction.
-    pub fn find_duplicate(&self, batch: &ProducerBatch) -> Result<Option<(i64, bool)>, LogError> {
+    /// The stored batches whose retry this one may be, the newest first.
+    pub fn with_same_sequence(&self, batch: &ProducerBatch) -> Result<Vec<SameSequence>, LogError> {
         let mut state = self.state.lock();
-        let Some(entry) = self.loaded(&mut state)?.producers.get(batch.producer_id) else { return Ok(None) };
-        let is_open = |offset| entry.current_txn_first_offset.is_some_and(|first_offset| first_offset <= offset);
-        Ok(entry.find_duplicate(batch).map(|found| (found.first_offset(), is_open(found.last_offset))))
+        let known = self.loaded(&mut state)?.producers.get(batch.producer_id);
+        Ok(known.map(|entry| entry.with_same_sequence(batch)).unwrap_or_default())
     }
 
     /// Whether a later batch of this producer would overtake the one with this sequence number.
@@ -708,7 +707,10 @@ fn check_producers(
         } else if let Some(producer) = batch.producer.as_ref().filter(|producer| !changes.has(producer.producer_id))
             && let Checked::Duplicate(found) = known.check(producer, batch.guard, origin)?
         {
-            return Ok(Producing::Duplicate(found));
+            if batch.reuses_sequence_of != Some(found.first_offset()) {
+                return Ok(Producing::Duplicate(found));
+            }
+            known.check_reuse(producer, &found, batch.guard)?;
         }
         changes.add(known, batch, next_offset - 1);
     }

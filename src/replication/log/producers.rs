@@ -51,6 +51,15 @@ impl BatchMetadata {
     }
 }
 
+/// A stored batch with the epoch and the sequence numbers of another one.
+#[derive(Clone, Copy, Debug)]
+pub struct SameSequence {
+    pub base_offset: i64,
+    /// Whether its producer has written nothing since.
+    pub is_last: bool,
+    pub is_in_open_transaction: bool,
+}
+
 /// What the partition knows of one producer id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ProducerEntry {
@@ -347,7 +356,7 @@ impl Producers {
                 .map(|()| Checked::Fresh);
         };
         if origin == AppendOrigin::Client
-            && let Some(duplicate) = entry.find_duplicate(batch)
+            && let Some(duplicate) = entry.duplicates(batch).next()
         {
             return Ok(Checked::Duplicate(duplicate));
         }
@@ -368,6 +377,24 @@ impl Producers {
             }
         }
         Ok(Checked::Fresh)
+    }
+
+    /// The rest of [`Self::check`] for a client's new batch that has the sequence numbers of `stored`.
+    pub fn check_reuse(
+        &self,
+        batch: &ProducerBatch,
+        stored: &BatchMetadata,
+        guard: Option<u64>,
+    ) -> Result<(), ProducerError> {
+        let (producer_id, got) = (batch.producer_id, batch.base_sequence);
+        let Some(entry) = self.entries.get(&producer_id) else { return Ok(()) };
+        if entry.last_offset() != Some(stored.last_offset) {
+            return Err(ProducerError::OutOfOrderSequence { producer_id, got, current: entry.last_sequence() });
+        }
+        if !batch.is_transactional && entry.current_txn_first_offset.is_some() {
+            return Err(ProducerError::InTransaction { producer_id });
+        }
+        self.check_transactional(batch, guard, AppendOrigin::Client)
     }
 
     /// The first batch of a transaction needs a valid guard. A coordinator may do without one.
@@ -490,13 +517,21 @@ impl ProducerEntry {
         producer_epoch != self.producer_epoch || sequence == increment_sequence(self.last_sequence(), 1)
     }
 
-    pub(super) fn find_duplicate(&self, batch: &ProducerBatch) -> Option<BatchMetadata> {
-        if batch.producer_epoch != self.producer_epoch {
-            return None;
-        }
+    /// The newest first.
+    fn duplicates(&self, batch: &ProducerBatch) -> impl Iterator<Item = BatchMetadata> {
+        let count = if batch.producer_epoch == self.producer_epoch { RETAINED_BATCHES } else { 0 };
         let (first, last) = (batch.base_sequence, batch.last_sequence());
-        let retained = self.batches.iter().rev().take(RETAINED_BATCHES);
-        retained.copied().find(|b| b.first_sequence() == first && b.last_sequence == last)
+        let retained = self.batches.iter().rev().take(count);
+        retained.copied().filter(move |b| b.first_sequence() == first && b.last_sequence == last)
+    }
+
+    pub(super) fn with_same_sequence(&self, batch: &ProducerBatch) -> Vec<SameSequence> {
+        let describe = |stored: BatchMetadata| SameSequence {
+            base_offset: stored.first_offset(),
+            is_last: self.last_offset() == Some(stored.last_offset),
+            is_in_open_transaction: self.current_txn_first_offset.is_some_and(|first| first <= stored.last_offset),
+        };
+        self.duplicates(batch).map(describe).collect()
     }
 
     fn check_sequence(&self, batch: &ProducerBatch) -> Result<(), ProducerError> {

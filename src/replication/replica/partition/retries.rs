@@ -50,23 +50,24 @@ impl Partition {
         }
     }
 
-    /// Whether the stored batch with the sequence numbers of `batch` has other keys or values. False if it is gone.
-    ///
-    /// # Errors
-    /// It cannot be written or read.
+    /// Waits until the record at this offset can be read.
+    pub async fn wait_written(&self, offset: i64) -> Result<(), ReplicaError> {
+        self.progress.written.wait_for(offset + 1).done().await
+    }
+
+    /// Whether the written batch at this offset has other keys or values than `batch`. False if it is gone.
     pub async fn has_other_records_than(
         &self,
         batch: &BatchView<'_>,
         base_offset: i64,
         memory: &Budget,
-    ) -> Result<bool, ReplicaError> {
-        self.progress.written.wait_for(base_offset + 1).done().await?;
+    ) -> Result<bool, LogError> {
         let stored = match self.batch_at(base_offset, memory).await {
             Ok(Some(stored)) => stored,
             Ok(None) | Err(LogError::OffsetOutOfRange { .. }) => return Ok(false),
             Err(error) => {
                 self.read_failed(&error);
-                return Err(error.into());
+                return Err(error);
             }
         };
         Ok(BatchView::parse(&stored).and_then(|stored| differs(&stored, batch)).unwrap_or(false))

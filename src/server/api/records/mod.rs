@@ -8,4 +8,5 @@ pub mod offset_for_leader_epoch;
 pub mod produce;
 pub mod produce_in_transaction;
 pub mod retries;
+mod reused_sequences;
 mod schema_validation;

@@ -7,11 +7,12 @@ use kafka_protocol::ResponseError;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
-use super::produce_in_transaction::Confirmed;
-use super::retries::{Condition, READ_TIMEOUT, would_store_twice};
+use super::produce_in_transaction::{ADDING_VERSION, Confirmed};
+use super::retries::{Condition, would_store_twice};
+use super::reused_sequences::{Judge, Verdict};
 use super::{fetch, produce_in_transaction, schema_validation};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
@@ -25,7 +26,7 @@ use crate::config::RecordValidation;
 use crate::config::topic::RemoteStorage;
 use crate::log::Appended;
 use crate::log::append::BatchInfo;
-use crate::log::producers::{AppendOrigin, ProducerError};
+use crate::log::producers::{AppendOrigin, ProducerBatch, ProducerError, SameSequence};
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::batch_validation::{self, BatchRules, ValidBatch};
 use crate::protocol::message_set;
@@ -216,7 +217,8 @@ fn note_refusal(context: &RequestContext, arrival: Option<Arrival<'_>>, error: R
     }
 }
 
-/// The first stage. It waits only for memory to decompress batches, if their topic requires that, and for space on a full disk.
+/// The first stage. It waits only for memory to decompress batches, if their topic requires that, for space on a full
+/// disk, and for the first copy of a retry.
 async fn append_all(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -230,7 +232,9 @@ async fn append_all(
         _ => None,
     };
     let image = broker.cluster.image();
-    let space_by = Instant::now() + LONGEST_WAIT_FOR_SPACE;
+    let now = Instant::now();
+    let space_by = now + LONGEST_WAIT_FOR_SPACE;
+    let deadline = now + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let known = if context.api_version >= TOPIC_ID_VERSION {
@@ -257,6 +261,7 @@ async fn append_all(
                         topic: &known.name,
                         partition: wanted.index,
                         space_by,
+                        deadline,
                         confirmed,
                         refused_sequence: arrival.and_then(|arrival| arrival.earlier_sequence()),
                     };
@@ -286,6 +291,8 @@ struct Target<'a> {
     partition: i32,
     /// Until when the batch may wait for space.
     space_by: Instant,
+    /// When the request times out.
+    deadline: Instant,
     /// What the transaction's coordinator says.
     confirmed: &'a Confirmed,
     /// Of an earlier batch of the same producer that this connection has refused.
@@ -391,7 +398,7 @@ async fn append_valid(
             .then(|| "the producer has not added this partition to its transaction".to_owned());
         Failure { message, ..Failure::of(error) }
     })?;
-    let (info, size) = (BatchInfo { guard, ..info(&valid) }, header.size_bytes());
+    let (mut info, size) = (BatchInfo { guard, ..info(&valid) }, header.size_bytes());
     if let Some(earlier) = target.refused_sequence {
         check_not_overtaking(partition, &header, earlier)?;
     }
@@ -403,10 +410,17 @@ async fn append_valid(
         }
         Some(Condition::Fenced) => return Err(fenced_after_repair()),
     }
-    if let Some(producer) = info.producer.filter(|_| context.connection.may_reuse_sequences()) {
-        let duplicate = partition.log().find_duplicate(&producer);
-        if let Some(duplicate) = duplicate.map_err(|error| replica_failure(&error.into(), partition))? {
-            Box::pin(check_is_retry(broker, partition, &records, duplicate)).await?;
+    if let Some(producer) = info.producer {
+        if guard.is_some() && context.api_version >= ADDING_VERSION {
+            check_first_sequence(partition, &producer)?;
+        }
+        if producer.is_transactional || context.connection.may_reuse_sequences() {
+            let stored = partition.log().with_same_sequence(&producer);
+            let stored = stored.map_err(|error| replica_failure(&error.into(), partition))?;
+            if !stored.is_empty() {
+                let judged = reused_offset(broker, context, partition, &records, &stored, target.deadline);
+                info.reuses_sequence_of = Box::pin(judged).await?;
+            }
         }
     }
     let (appended, wait) = partition
@@ -436,24 +450,43 @@ fn check_not_overtaking(partition: &Partition, header: &BatchHeader, earlier: i3
     Err(replica_failure(&ReplicaError::Log(error), partition))
 }
 
-/// Kafka takes any batch with the sequence numbers of a stored one for its retry. But after an error, KafkaJS, Sarama and
-/// franz-go can give these numbers to new records. Those would be acknowledged, and never stored.
-async fn check_is_retry(
+/// With the newer protocol of transactions, each one begins at 0 (KAFKA-18202). So the log has lost the earlier batches.
+fn check_first_sequence(partition: &Partition, batch: &ProducerBatch) -> Result<(), Failure> {
+    let ProducerBatch { producer_id, producer_epoch: epoch, base_sequence: got, .. } = *batch;
+    if got == 0 {
+        return Ok(());
+    }
+
+    let error = match partition.log().producer(producer_id) {
+        Ok(Some(_)) => return Ok(()),
+        Ok(None) => ProducerError::NewEpochMustStartAtZero { producer_id, epoch, got }.into(),
+        Err(error) => error,
+    };
+    Err(replica_failure(&ReplicaError::Log(error), partition))
+}
+
+/// For a batch with the sequence numbers of `stored` ones. Returns the offset of the newest if it is no retry.
+async fn reused_offset(
     broker: &Broker,
+    context: &RequestContext,
     partition: &Partition,
     records: &[u8],
-    (base_offset, is_in_open_transaction): (i64, bool),
-) -> Result<(), Failure> {
+    stored: &[SameSequence],
+    deadline: Instant,
+) -> Result<Option<i64>, Failure> {
     let batch = BatchView::parse(records).map_err(|error| batch_failure(&error, partition.start_offset()))?;
-    let (error, cause) = if batch.header.attributes.is_transactional() && !is_in_open_transaction {
-        // After an abort, an application sends the same records again.
-        (ResponseError::OutOfOrderSequenceNumber, "belongs to an earlier transaction")
-    } else {
-        let differs = partition.has_other_records_than(&batch, base_offset, &broker.search_memory);
-        match timeout(READ_TIMEOUT, differs).await {
-            Ok(Ok(false)) => return Ok(()),
-            Ok(Ok(true)) => (ResponseError::OutOfOrderSequenceNumber, "has other records"),
-            Ok(Err(_)) | Err(_) => (ResponseError::KafkaStorageError, "cannot be read"),
+    let may_reuse = context.connection.may_reuse_sequences();
+    let judge = Judge { partition, memory: &broker.search_memory, deadline, may_reuse };
+    let verdict = judge.judge(&batch, stored).await.map_err(|error| replica_failure(&error, partition))?;
+    let (error, base_offset, cause) = match verdict {
+        Verdict::Retry => return Ok(None),
+        Verdict::New { base_offset } => return Ok(Some(base_offset)),
+        Verdict::TimedOut => return Err(Failure::of(ResponseError::RequestTimedOut)),
+        Verdict::Refused { base_offset, cause } => (ResponseError::OutOfOrderSequenceNumber, base_offset, cause),
+        Verdict::Unreadable { base_offset } => {
+            // This also holds the producer's later batches back.
+            check_first_copy(broker, context, partition, &batch.header, base_offset).await?;
+            (ResponseError::KafkaStorageError, base_offset, "cannot be read")
         }
     };
 

@@ -16,7 +16,7 @@ use crate::transaction::traces::is_inherited;
 use crate::types::TopicIdPartition;
 
 /// First version with which the broker adds partitions to the transaction. Before, clients do.
-const ADDING_VERSION: i16 = 12;
+pub(super) const ADDING_VERSION: i16 = 12;
 /// First version that knows TRANSACTION_ABORTABLE.
 const ABORTABLE_VERSION: i16 = 11;
 

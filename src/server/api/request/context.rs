@@ -152,7 +152,7 @@ impl Connection {
         self.software.read().as_ref().is_some_and(|(software, _)| software.is_librdkafka())
     }
 
-    /// Java's producer and librdkafka begin a new epoch when they give a batch up.
+    /// Java's producer and librdkafka begin a new epoch or transaction when they give a batch up.
     pub fn may_reuse_sequences(&self) -> bool {
         self.software.read().as_ref().is_none_or(|(software, _)| !software.is_java() && !software.is_librdkafka())
     }
