@@ -35,7 +35,6 @@ use crate::replica::Partition;
 use crate::replica::mender::MENDER_ID;
 use crate::replica::partition::ReplicaError;
 use crate::security::acl::Operation;
-use crate::types::blocking::may_block;
 use crate::types::budget::Reservation;
 use crate::types::piece::Piece;
 use crate::types::{BrokerId, TopicIdPartition};
@@ -183,7 +182,7 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
         limit_is_negative: request.max_bytes < 0,
         follower,
         leader_only: follower.is_some() || context.api_version < ANY_REPLICA_VERSION,
-        has_rack: follower.is_none() && !request.rack_id.is_empty(),
+        has_rack: follower.is_none() && !request.rack_id.is_empty() && config.selects_replicas_by_rack(),
         near: if follower.is_some() { Vec::new() } else { near(&broker, &image, &request.rack_id) },
     };
     if let Some((replica, _)) = follower.filter(|_| !poses) {
@@ -429,7 +428,7 @@ fn partition_reply(
 ) -> PartitionReply {
     if read.aborted.len() > 1
         && context.connection.software().is_none()
-        && may_block(|| aborted_order::sort(&mut read.aborted, wanted.fetch_offset, &read.records.pieces)).is_err()
+        && aborted_order::sort(&mut read.aborted, wanted.fetch_offset, &read.records.pieces).is_err()
     {
         read = Read::failed(ResponseError::KafkaStorageError);
     }

@@ -7,15 +7,28 @@ use std::collections::HashMap;
 use std::io;
 
 use crate::protocol::record_batch::Batches;
+use crate::types::blocking::may_block;
 use crate::types::piece::Piece;
 
 /// Sorts producers and first offsets by the first batch that a consumer sees of each. The first offset alone will not
-/// do: several transactions can have begun before `fetch_offset`. May block for a file.
+/// do: several transactions can have begun before `fetch_offset`.
 pub(super) fn sort(aborted: &mut [(i64, i64)], fetch_offset: i64, pieces: &[Piece]) -> io::Result<()> {
+    if aborted.windows(2).all(|pair| pair[0].0 == pair[1].0) {
+        // The transactions of one producer end in order.
+        return Ok(());
+    }
+
     let mut last_offsets: HashMap<i64, Vec<i64>> = HashMap::new();
     for piece in pieces {
-        let bytes = piece.clone().into_memory()?;
-        let headers = Batches::new(&bytes).flatten().map(|batch| batch.header);
+        let read;
+        let bytes = match piece.in_memory() {
+            Some(bytes) => bytes,
+            None => {
+                read = may_block(|| piece.clone().into_memory())?;
+                &read
+            }
+        };
+        let headers = Batches::new(bytes).flatten().map(|batch| batch.header);
         for header in headers.filter(|header| header.attributes.is_transactional() && header.record_count > 0) {
             last_offsets.entry(header.producer_id).or_default().push(header.last_offset());
         }
