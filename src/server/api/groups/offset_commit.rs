@@ -46,7 +46,7 @@ pub async fn handle(
         generation: request.generation_id_or_member_epoch,
         retention_ms: Some(request.retention_time_ms).filter(|ms| *ms != DEFAULT_RETENTION_MS),
         version: context.api_version,
-        passes_epochs_on: context.connection.software().is_some_and(|software| software.is_sarama()),
+        passes_epochs_on: passes_epochs_on(context, &request),
         topics,
     };
     drop(request);
@@ -61,6 +61,13 @@ pub async fn handle(
     }
     results.add(named, answer);
     to_client(results)
+}
+
+/// Sarama commits the leader epoch that it has fetched. It can be set to name no software, unlike the clients that check
+/// epochs.
+fn passes_epochs_on(context: &RequestContext, request: &OffsetCommitRequest) -> bool {
+    let is_member = request.generation_id_or_member_epoch >= 0;
+    context.connection.software().map_or(is_member, |software| software.is_sarama())
 }
 
 fn existing_topics(
