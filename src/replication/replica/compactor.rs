@@ -124,8 +124,9 @@ struct Known {
     /// A replica that has moved away and back has the same id, and another log.
     partition: Weak<Partition>,
     dirt: Dirt,
-    /// It is damaged, or has a batch that cannot be opened. It is not tried again before the next start.
-    is_uncleanable: bool,
+    /// A run below this offset has a batch that cannot be opened. `i64::MAX` stands for damage. It is not tried again until the log
+    /// starts there, or the broker restarts.
+    uncleanable_below: i64,
     /// Whether its last pass ended because the disk had no room.
     lacked_room: bool,
     rests_until: Instant,
@@ -258,7 +259,7 @@ impl Work {
                 let known = place.insert(Known {
                     partition: Arc::downgrade(partition),
                     dirt,
-                    is_uncleanable: false,
+                    uncleanable_below: 0,
                     lacked_room: false,
                     rests_until: Instant::now(),
                 });
@@ -266,7 +267,7 @@ impl Work {
                 known
             }
         };
-        if known.is_uncleanable {
+        if log.start_offset() < known.uncleanable_below {
             if let Some((partitions, bytes)) = tally.uncleanable.get_mut(&place.store.path().display().to_string()) {
                 *partitions += 1;
                 *bytes += known.dirt.cleanable_bytes();
@@ -356,12 +357,12 @@ impl Work {
             // The mender has said why it cannot.
             CompactionError::Log(error) if error.is_damage() && partition.leadership().replicas > 1 => {}
             CompactionError::Log(error) if error.is_damage() => {
-                known.is_uncleanable = true;
+                known.uncleanable_below = i64::MAX;
                 error!(%topic, partition = index, %error, "cannot compact a damaged partition; if it has no other replica to copy from, stop the broker and run `ottla store repair`");
             }
-            CompactionError::Unreadable { .. } => {
-                known.is_uncleanable = true;
-                error!(%topic, partition = index, %error, "cannot compact a partition until that batch is deleted and the broker restarts");
+            CompactionError::Unreadable { offset, .. } => {
+                known.uncleanable_below = offset + 1;
+                error!(%topic, partition = index, %error, "cannot compact a partition until that batch is deleted");
             }
             error => {
                 warn!(%topic, partition = index, %error, "cannot compact a partition; the broker tries again in a minute")
