@@ -53,10 +53,10 @@ pub struct Patch {
     pub offsets: Range<i64>,
     /// Why its runs cannot be read. Either all of them can, or none.
     pub damage: Option<LogError>,
-    /// Whether added batches replace those of which compaction has left other records, even if these are more.
-    pub replaces_compacted: bool,
+    /// Whether this log's compaction may have removed values that still count.
+    pub is_refill: bool,
     pub source: Source,
-    /// Whether the source may lack records itself. Its batches then take none away.
+    /// Whether the source may lack records itself.
     pub is_source_partial: bool,
     /// Below this offset, added batches are committed where they come from, and no rewind has taken that back.
     pub source_committed_end: i64,
@@ -161,7 +161,7 @@ impl PartitionLog {
             added_bytes: 0,
             has_new_markers: false,
             has_dropped: false,
-            replaces_compacted: false,
+            is_refill: false,
             source: Source::Uncompared,
             is_source_partial: false,
             source_committed_end: 0,
@@ -468,7 +468,12 @@ impl Patch {
         Ok(added)
     }
 
-    /// After a second unclean election, the leader can have compacted a value away that only this log still has.
+    /// Whether added batches replace those of which compaction has left other records, even if these are more.
+    fn replaces_compacted(&self) -> bool {
+        self.is_refill && self.source == Source::Leader && !self.is_source_partial
+    }
+
+    /// After a second unclean election, each of two logs can have a value of a batch that the other one has compacted away.
     fn with_own_records(&self, added: Batch) -> Result<Batch, LogError> {
         let is_at_risk = |own: &&Batch| {
             own.has_data()
@@ -476,7 +481,7 @@ impl Patch {
                 && own.is_compacted_otherwise_than(&added)
         };
         let own = self.batches.get(&added.header.base_offset).filter(is_at_risk);
-        let Some(own) = own.filter(|_| self.replaces_compacted && self.is_source_partial) else { return Ok(added) };
+        let Some(own) = own.filter(|_| self.is_refill && !self.replaces_compacted()) else { return Ok(added) };
 
         let (own_view, added_view) = (BatchView::parse(&own.bytes)?, BatchView::parse(&added.bytes)?);
         let merged = Batch::parse(merge(&own_view, &added_view, DECOMPRESSED_BATCH_MAX_BYTES)?.freeze())?;
@@ -529,7 +534,7 @@ impl Patch {
         let before = self.batches.range(..=batch.header.last_offset()).rev().map(|(_, other)| other);
         let overlapping: Vec<&Batch> =
             before.take_while(|other| other.header.last_offset() >= batch.header.base_offset).collect();
-        let is_outdated = |other: &Batch| self.replaces_compacted && other.is_compacted_otherwise_than(&batch);
+        let is_outdated = |other: &Batch| self.replaces_compacted() && other.is_compacted_otherwise_than(&batch);
         if overlapping.iter().any(|other| other.rank() >= batch.rank() && !is_outdated(other)) {
             return false;
         }

@@ -585,9 +585,9 @@ impl<'a> Attempt<'a> {
             let is_leader = self.follows_leader && source == self.state.leader;
             let is_last_try = self.lagging.contains(&source);
             let undecided = if is_last_try { self.last_resort(patch, &answers, is_followed) } else { Undecided::Wait };
-            patch.replaces_compacted = is_refill && is_leader;
+            patch.is_refill = is_refill;
             let answer = self.copy_unless_lagging(source, patch, undecided).await?;
-            patch.replaces_compacted = false;
+            patch.is_refill = false;
             if self.lagging.contains(&source) && !is_last_try {
                 sources.push_back(source);
                 continue;

@@ -8,8 +8,10 @@ use super::*;
 use crate::log::patch::{PATCH_RUNS, Source};
 use crate::log::repair::{has_stand_ins_around, remove_damaged, remove_false_commits, restore_commit_markers};
 use crate::log::transactions::removed;
+use crate::protocol::batch_builder::retain;
 use crate::protocol::end_marker::EndMarker;
-use crate::protocol::record_batch::empty_batch;
+use crate::protocol::record_batch::{BatchView, TimestampType, empty_batch, stamp};
+use crate::protocol::records::RecordReader;
 use crate::sim::memory_store::Fault;
 use crate::store::{NewRun, Replacement};
 
@@ -448,4 +450,40 @@ async fn a_batch_replaces_a_stand_in_at_the_end_of_the_run_before() {
     own.store.break_run(1);
     mend(&own.log, &source.log).await;
     assert_eq!(visible(&own.log).await, [0].into());
+}
+
+/// What compaction has left of a batch with the offsets 0 to 3.
+fn left_of_batch(offsets: &[i64]) -> Bytes {
+    let whole = build(&plain(&[1, 2, 3, 4]));
+    let mut left =
+        retain(&BatchView::parse(&whole).expect("a batch"), None, 1 << 20, |one| offsets.contains(&one.offset))
+            .expect("a batch");
+    stamp(&mut left, 0, 0, TimestampType::CreateTime, 4).expect("a batch");
+    left.freeze()
+}
+
+#[tokio::test]
+async fn only_a_whole_leader_takes_values_away_in_a_refill() {
+    let cases: [(Source, bool, &[i64], &[i64]); 5] = [
+        (Source::Leader, false, &[1], &[1]),
+        (Source::Leader, true, &[1], &[0, 1, 3]),
+        (Source::Leader, true, &[3], &[0, 3]),
+        (Source::Follower, false, &[1, 2], &[0, 1, 2, 3]),
+        (Source::Follower, true, &[1], &[0, 1, 3]),
+    ];
+    for (source, is_partial, offered, expected) in cases {
+        let own = fixture();
+        own.log.append_replicated(&left_of_batch(&[0, 3]), &Copying::with(removed(0))).expect("queued");
+        settle(&*own.store);
+
+        let mut patch = own.log.begin_patch(0..4, PATCH_RUNS).await.expect("a patch");
+        (patch.source, patch.is_refill, patch.is_source_partial) = (source, true, is_partial);
+        patch.add(&own.log, &left_of_batch(offered), &[]).expect("batches");
+        assert_eq!(patch.apply(&own.log).await, Ok(true));
+
+        let stored = all_batches(&own.log).await;
+        let mut records = RecordReader::new(&BatchView::parse(&stored).expect("a batch"), 1 << 20).expect("records");
+        let offsets = Vec::from_iter(std::iter::from_fn(|| records.next().map(|one| one.expect("a record").offset)));
+        assert_eq!(offsets, expected, "{offered:?} from a source that is partial: {is_partial}");
+    }
 }
