@@ -181,9 +181,11 @@ fn a_record_does_not_pass_for_the_retry_of_an_aborted_one() {
     assert_eq!(producer.send(&mut client, "topic", "a"), ResponseError::OutOfOrderSequenceNumber.code());
     assert_eq!(producer.send(&mut client, "topic", "b"), 0);
 
-    // The aborted batch comes once more, very late.
+    // Batches of the aborted transaction come very late.
     producer.sequence = 0;
-    assert_eq!(producer.send(&mut client, "topic", "a"), ResponseError::OutOfOrderSequenceNumber.code());
+    for value in ["a", "never stored"] {
+        assert_eq!(producer.send(&mut client, "topic", value), ResponseError::OutOfOrderSequenceNumber.code());
+    }
     producer.end(&mut client, true);
     assert_eq!(committed(&mut client, "topic"), ["b"]);
 }

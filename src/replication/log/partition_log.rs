@@ -707,10 +707,8 @@ fn check_producers(
         } else if let Some(producer) = batch.producer.as_ref().filter(|producer| !changes.has(producer.producer_id))
             && let Checked::Duplicate(found) = known.check(producer, batch.guard, origin)?
         {
-            if batch.reuses_sequence_of != Some(found.first_offset()) {
-                return Ok(Producing::Duplicate(found));
-            }
-            known.check_reuse(producer, &found, batch.guard)?;
+            let Some(reused_offset) = batch.reuses_sequence_of else { return Ok(Producing::Duplicate(found)) };
+            known.check_reuse(producer, reused_offset, batch.guard)?;
         }
         changes.add(known, batch, next_offset - 1);
     }

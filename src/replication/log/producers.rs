@@ -128,6 +128,9 @@ pub enum ProducerError {
     /// The caller asks the transaction's coordinator again.
     #[error("a transaction of producer {producer_id} has ended since its coordinator was asked")]
     GuardGone { producer_id: i64 },
+    /// The producer sends it again, and it is compared again.
+    #[error("producer {producer_id} has written another batch while this one was compared with its last")]
+    WroteMeanwhile { producer_id: i64 },
     #[error(
         "an earlier batch of producer {producer_id} with sequence number {earlier} was refused, and must come again first"
     )]
@@ -379,18 +382,18 @@ impl Producers {
         Ok(Checked::Fresh)
     }
 
-    /// The rest of [`Self::check`] for a client's new batch that has the sequence numbers of `stored`.
+    /// The rest of [`Self::check`] for a client's new batch that has the sequence numbers of the one at `reused_offset`.
     pub fn check_reuse(
         &self,
         batch: &ProducerBatch,
-        stored: &BatchMetadata,
+        reused_offset: i64,
         guard: Option<u64>,
     ) -> Result<(), ProducerError> {
-        let (producer_id, got) = (batch.producer_id, batch.base_sequence);
-        let Some(entry) = self.entries.get(&producer_id) else { return Ok(()) };
-        if entry.last_offset() != Some(stored.last_offset) {
-            return Err(ProducerError::OutOfOrderSequence { producer_id, got, current: entry.last_sequence() });
-        }
+        let producer_id = batch.producer_id;
+        let is_last =
+            |entry: &&ProducerEntry| entry.batches.last().is_some_and(|last| last.first_offset() == reused_offset);
+        let entry =
+            self.entries.get(&producer_id).filter(is_last).ok_or(ProducerError::WroteMeanwhile { producer_id })?;
         if !batch.is_transactional && entry.current_txn_first_offset.is_some() {
             return Err(ProducerError::InTransaction { producer_id });
         }

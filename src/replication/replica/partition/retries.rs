@@ -55,22 +55,22 @@ impl Partition {
         self.progress.written.wait_for(offset + 1).done().await
     }
 
-    /// Whether the written batch at this offset has other keys or values than `batch`. False if it is gone.
+    /// Whether the written batch at this offset has other keys or values than `batch`. `None` if it is gone.
     pub async fn has_other_records_than(
         &self,
         batch: &BatchView<'_>,
         base_offset: i64,
         memory: &Budget,
-    ) -> Result<bool, LogError> {
+    ) -> Result<Option<bool>, LogError> {
         let stored = match self.batch_at(base_offset, memory).await {
             Ok(Some(stored)) => stored,
-            Ok(None) | Err(LogError::OffsetOutOfRange { .. }) => return Ok(false),
+            Ok(None) | Err(LogError::OffsetOutOfRange { .. }) => return Ok(None),
             Err(error) => {
                 self.read_failed(&error);
                 return Err(error);
             }
         };
-        Ok(BatchView::parse(&stored).and_then(|stored| differs(&stored, batch)).unwrap_or(false))
+        Ok(Some(BatchView::parse(&stored).and_then(|stored| differs(&stored, batch)).unwrap_or(false)))
     }
 
     fn may_have_compacted(&self) -> bool {

@@ -43,7 +43,7 @@ impl Judge<'_> {
     /// be the retry of any of them.
     pub(super) async fn judge(&self, batch: &BatchView<'_>, stored: &[SameSequence]) -> Result<Verdict, ReplicaError> {
         let is_transactional = batch.header.attributes.is_transactional();
-        for &SameSequence { base_offset, is_in_open_transaction, .. } in stored {
+        for (age, &SameSequence { base_offset, is_in_open_transaction, .. }) in stored.iter().enumerate() {
             let has_ended = is_transactional && !is_in_open_transaction;
             if !has_ended && !self.may_reuse {
                 return Ok(Verdict::Retry);
@@ -56,19 +56,23 @@ impl Judge<'_> {
 
             let differs = self.partition.has_other_records_than(batch, base_offset, self.memory);
             match timeout(READ_TIMEOUT, differs).await {
-                Ok(Ok(true)) => {}
+                Ok(Ok(Some(true))) => {}
                 // Either it is late and was aborted, or the application sends it again. Nothing tells which.
-                Ok(Ok(false)) if has_ended => {
+                Ok(Ok(Some(false) | None)) if has_ended => {
                     return Ok(Verdict::Refused { base_offset, cause: "belongs to an earlier transaction" });
                 }
-                Ok(Ok(false)) => return Ok(Verdict::Retry),
+                // These numbers were reused before, so a batch that is gone proves nothing.
+                Ok(Ok(None)) if age > 0 => {}
+                Ok(Ok(Some(false) | None)) => return Ok(Verdict::Retry),
                 Ok(Err(_)) | Err(_) => return Ok(Verdict::Unreadable { base_offset }),
             }
         }
 
         Ok(match stored.first() {
-            Some(&SameSequence { base_offset, is_last: true, .. }) => Verdict::New { base_offset },
-            // The producer's sequence numbers would go back.
+            Some(&SameSequence { base_offset, is_last: true, is_in_open_transaction: false }) => {
+                Verdict::New { base_offset }
+            }
+            // The producer's sequence numbers would go back. Or it is a late batch of an aborted transaction.
             Some(&SameSequence { base_offset, .. }) => Verdict::Refused { base_offset, cause: "has other records" },
             None => Verdict::Retry,
         })

@@ -54,6 +54,7 @@ impl ErrorCode for ProducerError {
             Self::NotInTransaction { .. } | Self::InTransaction { .. } => ResponseError::InvalidTxnState,
             // Producers send the batch again, and the coordinator is asked again.
             Self::GuardGone { .. } | Self::EarlierRefused { .. } => ResponseError::NotEnoughReplicas,
+            Self::WroteMeanwhile { .. } => ResponseError::NotEnoughReplicas,
             Self::CoordinatorFenced { .. } => ResponseError::TransactionCoordinatorFenced,
         }
     }
