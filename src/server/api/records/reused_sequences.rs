@@ -45,7 +45,7 @@ impl Judge<'_> {
         let is_transactional = batch.header.attributes.is_transactional();
         for (age, &SameSequence { base_offset, is_in_open_transaction, .. }) in stored.iter().enumerate() {
             let has_ended = is_transactional && !is_in_open_transaction;
-            if !has_ended && !self.may_reuse {
+            if !has_ended && !self.may_reuse && stored.len() == 1 {
                 return Ok(Verdict::Retry);
             }
 
