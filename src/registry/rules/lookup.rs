@@ -103,12 +103,13 @@ fn fingerprint(parsed: &Schema, text: &str) -> u64 {
     if parsed.format() != Format::Avro {
         return HASHER.hash_one(text);
     }
-    // An older version has taken references that define a type in two ways. No text without references is the same.
+    // Ottla 0.2.0 accepted references that define a type in two ways. Such a schema has no resolved form.
     let resolved = parsed.formatted("resolved").unwrap_or_else(|_| parsed.canonical().to_owned());
     HASHER.hash_one(serde_json::from_str::<Value>(&resolved).map_or(resolved, |sorted| sorted.to_string()))
 }
 
-/// Equal for texts that `normalize=true` makes equal, if records name the same messages in both. In JSON, `1.50` is also `1.5`, as Karapace stores it.
+/// Equal for texts that `normalize=true` makes equal, if their Protobuf messages have the same indexes. In JSON, `1.50`
+/// is also `1.5`, as Karapace stores it.
 fn loose_fingerprint(parsed: &Schema, is_normalized: bool) -> Option<u64> {
     let normalized = parsed.normalized().ok()?;
     let text = serde_json::from_str::<Value>(&normalized).map_or(normalized, |json| json.to_string());

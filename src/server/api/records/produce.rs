@@ -450,7 +450,8 @@ fn check_not_overtaking(partition: &Partition, header: &BatchHeader, earlier: i3
     Err(replica_failure(&ReplicaError::Log(error), partition))
 }
 
-/// With the newer protocol of transactions, each one begins at 0 (KAFKA-18202). So the log has lost the earlier batches.
+/// With transaction version 2, each transaction begins at sequence 0 (KAFKA-18202). So a higher sequence from an unknown
+/// producer means that the log lacks its earlier batches.
 fn check_first_sequence(partition: &Partition, batch: &ProducerBatch) -> Result<(), Failure> {
     let ProducerBatch { producer_id, producer_epoch: epoch, base_sequence: got, .. } = *batch;
     if got == 0 {

@@ -152,7 +152,8 @@ impl Connection {
         self.software.read().as_ref().is_some_and(|(software, _)| software.is_librdkafka())
     }
 
-    /// Java's producer and librdkafka begin a new epoch or transaction when they give a batch up.
+    /// Whether the client may give the sequence numbers of a failed batch to new records. Java's producer and librdkafka
+    /// begin a new epoch or transaction instead.
     pub fn may_reuse_sequences(&self) -> bool {
         self.software.read().as_ref().is_none_or(|(software, _)| !software.is_java() && !software.is_librdkafka())
     }
