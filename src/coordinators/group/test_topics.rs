@@ -6,7 +6,7 @@ use uuid::Uuid;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION};
 use crate::cluster::metadata::record::{BrokerState, Record, Replicas};
-use crate::cluster::{ConfigResource, Delta, MetadataImage, PartitionState, ResourceKind};
+use crate::cluster::{ConfigResource, Delta, MetadataImage, NO_LEADER, PartitionState, ResourceKind};
 use crate::types::TopicIdPartition;
 
 /// A cluster's metadata that tests can change.
@@ -81,6 +81,12 @@ impl TestTopics {
         let state = PartitionState { leader_epoch: 5, ..partition() };
         self.change(Record::PartitionChanged { topic_id, partition: 0, state });
         self.change(Record::LogsRewound { partitions: vec![TopicIdPartition { topic_id, partition: 0 }] })
+    }
+
+    /// For partition 0, after [`Self::lose_tail`].
+    pub fn lose_leader(&mut self, name: &str) -> Delta {
+        let state = PartitionState { leader: NO_LEADER, leader_epoch: 6, ..partition() };
+        self.change(Record::PartitionChanged { topic_id: self.id(name), partition: 0, state })
     }
 
     pub fn configure(&mut self, group: &str, key: &str, value: &str) -> Delta {

@@ -114,6 +114,7 @@ async fn an_offset_with_the_leader_epoch_of_another_cluster_goes_back_too() {
 async fn commit_with_end(world: &World, member: &JoinReply, offset: i64, log_end: Option<i64>) -> i64 {
     let mut request = commit_request(GROUP, &member.member_id, member.generation, offset);
     let partitions = &mut request.topics[0].partitions;
+    partitions[0].leader_epoch = -1;
     partitions.push(CommitPartition { index: 1, offset: 0, ..partitions[0].clone() });
 
     let asked = request.clone();
@@ -138,6 +139,18 @@ async fn the_first_commit_beyond_a_loss_must_be_within_the_log() {
     assert_eq!(commit_with_end(&world, &member, 10, Some(9)).await, 4);
     assert_eq!(commit_with_end(&world, &member, 7, Some(7)).await, 7);
     assert_eq!(commit_with_end(&world, &member, 100, None).await, 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_can_go_back_while_its_partition_has_no_leader() {
+    let (mut world, member) = member_at(10, NEW).await;
+    world.topics(|topics| topics.lose_tail("topic"));
+    world.topics(|topics| topics.lose_leader("topic"));
+    assert_eq!(commit_with_end(&world, &member, 11, None).await, 10);
+    assert_eq!(commit_with_end(&world, &member, 8, None).await, 8);
+
+    correct(&world).await.unwrap();
+    assert_eq!(world.committed().await, 5);
 }
 
 #[tokio::test(start_paused = true)]
