@@ -5,6 +5,7 @@ use uuid::Uuid;
 
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION};
+use crate::cluster::metadata::lost_tails::LostTail;
 use crate::cluster::metadata::record::{BrokerState, Record, Replicas};
 use crate::cluster::{ConfigResource, Delta, MetadataImage, NO_LEADER, PartitionState, ResourceKind};
 use crate::types::TopicIdPartition;
@@ -81,6 +82,13 @@ impl TestTopics {
         let state = PartitionState { leader_epoch: 5, ..partition() };
         self.change(Record::PartitionChanged { topic_id, partition: 0, state });
         self.change(Record::LogsRewound { partitions: vec![TopicIdPartition { topic_id, partition: 0 }] })
+    }
+
+    /// A leader goes on after [`Self::lose_tail`].
+    pub fn resume_at(&mut self, name: &str, offset: i64) -> Delta {
+        let id = TopicIdPartition { topic_id: self.id(name), partition: 0 };
+        let tail = LostTail { leader_epoch: 5, resumed_at: Some(offset), is_at_log_start: false };
+        self.change(Record::LostTailsReported { tails: vec![(id, tail)] })
     }
 
     /// For partition 0, after [`Self::lose_tail`].

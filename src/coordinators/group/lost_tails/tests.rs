@@ -10,7 +10,7 @@ use crate::group::classic::JoinReply;
 use crate::group::config::GroupConfig;
 use crate::group::consumer::partitions::Partitions;
 use crate::group::records::Fencing;
-use crate::group::requests::CommitPartition;
+use crate::group::requests::{CommitPartition, CommitRequest};
 use crate::group::simulation::{GROUP, MemberSim, World, commit_request};
 use crate::protocol::end_marker::EndMarker;
 
@@ -109,6 +109,53 @@ async fn an_offset_with_the_leader_epoch_of_another_cluster_goes_back_too() {
     assert_eq!(world.committed().await, 5);
 }
 
+async fn commit_with_epoch(world: &World, member: &JoinReply, offset: i64, leader_epoch: i32) {
+    let mut request = commit_request(GROUP, &member.member_id, member.generation, offset);
+    request.topics[0].partitions[0].leader_epoch = leader_epoch;
+    assert_eq!(world.coordinator.commit_offsets(request).await.unwrap()[0].partitions, [(0, None)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_epoch_shows_a_commit_of_lost_records_without_any_leader() {
+    for (offset, leader_epoch, corrected) in [(10, 3, 5), (4, 3, 4), (10, 5, 10)] {
+        let mut world = World::new(GroupConfig::default()).await;
+        let member = world.stable_with_one(&mut MemberSim::new()).await;
+        world.topics(|topics| topics.lose_tail("topic"));
+        world.topics(|topics| topics.resume_at("topic", 5));
+        world.topics(|topics| topics.lose_leader("topic"));
+
+        commit_with_epoch(&world, &member, offset, leader_epoch).await;
+        world.fail_over().await;
+        correct(&world).await.unwrap();
+        assert_eq!(world.committed().await, corrected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_epoch_that_is_only_passed_on_shows_nothing() {
+    for (version, passes_epochs_on) in [(OLD, false), (NEW, true)] {
+        let mut world = World::new(GroupConfig::default()).await;
+        world.topics(|topics| topics.lose_tail("topic"));
+        world.topics(|topics| topics.resume_at("topic", 5));
+
+        let request = CommitRequest { version, passes_epochs_on, ..commit_request(GROUP, "", -1, 10) };
+        world.coordinator.commit_offsets(request).await.unwrap();
+        correct(&world).await.unwrap();
+        assert_eq!(world.committed().await, 10);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_commit_goes_back_if_no_leader_has_gone_on_yet() {
+    let mut world = World::new(GroupConfig::default()).await;
+    let member = world.stable_with_one(&mut MemberSim::new()).await;
+    world.topics(|topics| topics.lose_tail("topic"));
+
+    commit_with_epoch(&world, &member, 10, -1).await;
+    correct(&world).await.unwrap();
+    assert_eq!(world.committed().await, 5);
+}
+
 /// Commits for two partitions, and returns the offset of the first one. Its leader answers `log_end`, if it is asked, and
 /// that its log went on at offset 5.
 async fn commit_with_end(world: &World, member: &JoinReply, offset: i64, log_end: Option<i64>) -> i64 {
@@ -159,6 +206,7 @@ async fn a_group_gets_its_first_offset_even_from_a_commit_of_lost_records() {
         let mut world = World::new(GroupConfig::default()).await;
         let member = world.stable_with_one(&mut MemberSim::new()).await;
         world.topics(|topics| topics.lose_tail("topic"));
+        world.topics(|topics| topics.resume_at("topic", 5));
         assert_eq!(commit_with_end(&world, &member, 10, log_end).await, stored);
         assert_eq!(commit_with_end(&world, &member, 10, Some(6)).await, stored);
     }

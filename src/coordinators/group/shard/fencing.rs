@@ -22,6 +22,8 @@ use crate::types::LeaderEpoch;
 
 /// Clients with older versions of OffsetCommit may only pass leader epochs on, as kafka-python 2 does.
 const CHECKED_EPOCH_VERSION: i16 = 8;
+/// The same for TxnOffsetCommit.
+const CHECKED_EPOCH_TRANSACTION_VERSION: i16 = 3;
 /// Clients with this version check leader epochs even if the application commits none.
 const ALWAYS_CHECKED_VERSION: i16 = 9;
 
@@ -52,6 +54,19 @@ impl GroupShard {
             _ => request.version >= ALWAYS_CHECKED_VERSION,
         };
         if checks_epochs { Fencing::IfAhead } else { Fencing::Always }
+    }
+
+    /// The leader epoch of a commit, if it is that of the last record that the client has read.
+    pub(super) fn true_epoch(
+        &self,
+        request: &CommitRequest,
+        in_transaction: bool,
+        key: &OffsetKey,
+        leader_epoch: LeaderEpoch,
+    ) -> Option<LeaderEpoch> {
+        let first_version = if in_transaction { CHECKED_EPOCH_TRANSACTION_VERSION } else { CHECKED_EPOCH_VERSION };
+        let is_checked = request.version >= first_version && !request.passes_epochs_on;
+        (is_checked && leader_epoch >= 0 && !self.is_foreign_epoch(key, leader_epoch)).then_some(leader_epoch)
     }
 
     /// Offsets that are copied from another cluster can bring a higher epoch, which would hide the next lost tails.

@@ -30,7 +30,8 @@ pub(in crate::group) fn partition_id(image: &MetadataImage, key: &OffsetKey) -> 
 }
 
 impl GroupShard {
-    /// [`CommittedOffset::known_loss`] for a new commit.
+    /// [`CommittedOffset::known_loss`] for a new commit. An offset that lacks a loss there is corrected before the next
+    /// consumer gets it.
     ///
     /// # Errors
     /// `CoordinatorLoadInProgress` if the commit may cover skipped records. Clients retry until the offset is checked.
@@ -39,6 +40,7 @@ impl GroupShard {
         image: &MetadataImage,
         key: &OffsetKey,
         offset: i64,
+        true_epoch: Option<LeaderEpoch>,
     ) -> Result<Option<LeaderEpoch>, ResponseError> {
         if !image.has_lost_tails() {
             return Ok(None);
@@ -46,14 +48,23 @@ impl GroupShard {
 
         let Some(id) = partition_id(image, key) else { return Ok(None) };
         let is_offline = image.partition(&id).is_none_or(|state| state.leader == NO_LEADER);
-        match self.offsets.get(&key.group, &key.topic, key.partition) {
+        let known_loss = match self.offsets.get(&key.group, &key.topic, key.partition) {
             // The consumer may have read nothing since the loss.
-            Some(before) if is_offline || before.value.offset == offset => Ok(before.value.known_loss),
+            Some(before) if is_offline || before.value.offset == offset => before.value.known_loss,
             Some(_) if self.needs_fencing(key, true) && self.outdated(image, key.clone()).is_some() => {
-                Err(ResponseError::CoordinatorLoadInProgress)
+                return Err(ResponseError::CoordinatorLoadInProgress);
             }
-            _ => Ok(image.last_lost_tail(&id)),
-        }
+            Some(_) => image.last_lost_tail(&id),
+            // Until a leader has gone on, there are no new records.
+            None => image.last_resumed_loss(&id),
+        };
+
+        // Only the leader can tell for sure: a second unclean election can bring the records back.
+        let may_be_lost = |epoch| {
+            image.lost_tail_after(&id, epoch).is_some()
+                && image.resumption_after(&id, epoch).is_none_or(|resumed_at| offset > resumed_at)
+        };
+        Ok(known_loss.filter(|_| !true_epoch.is_some_and(may_be_lost)))
     }
 
     pub(super) fn outdated(&self, image: &MetadataImage, key: OffsetKey) -> Option<Outdated> {

@@ -131,7 +131,8 @@ impl GroupShard {
                     Some(_) => Fencing::Never,
                     None => self.fencing_of(request, &key, value.leader_epoch),
                 };
-                value.known_loss = match self.known_loss(&topics.image, &key, value.offset) {
+                let true_epoch = self.true_epoch(request, transaction.is_some(), &key, value.leader_epoch);
+                value.known_loss = match self.known_loss(&topics.image, &key, value.offset, true_epoch) {
                     Ok(known_loss) => known_loss,
                     Err(error) => {
                         partitions.push((partition.index, Some(error)));

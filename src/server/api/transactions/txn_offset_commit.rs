@@ -91,7 +91,8 @@ async fn commit(
         generation: request.generation_id_or_member_epoch,
         retention_ms: None,
         version: context.api_version,
-        passes_epochs_on: false,
+        // Sarama sends the epoch 0 here, and can be set to name no software.
+        passes_epochs_on: context.connection.software().is_none_or(|software| software.is_sarama()),
         topics,
     };
     let (id, group_id) = (copied(&request.transactional_id), Arc::clone(&asked.group_id));
