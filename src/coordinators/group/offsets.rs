@@ -398,7 +398,7 @@ mod tests {
             expire_timestamp_ms: None,
             topic_id: Uuid::nil(),
             known_loss: None,
-            doubtful_above: None,
+            doubt: None,
             fencing: crate::group::records::Fencing::Always,
         }
     }

@@ -31,6 +31,7 @@ const TAG_EXPIRY: u32 = 20_001;
 /// Without it, an offset needs fencing if it has no leader epoch.
 const TAG_NEEDS_FENCING: u32 = 20_002;
 const TAG_DOUBTFUL_ABOVE: u32 = 20_003;
+const TAG_DOUBT_PASSED_AT: u32 = 20_004;
 const GROUP_VALUE_LATEST: i16 = 4;
 const GROUP_VALUE_WRITTEN: i16 = 3;
 /// Ottla's own, after the value of a group whose members were just fenced. Kafka and 0.2.0 do not read that far.
@@ -63,9 +64,23 @@ pub struct CommittedOffset {
     pub topic_id: Uuid,
     /// The last lost tail of its partition that this offset takes into account (`lost_tails.rs`).
     pub known_loss: Option<LeaderEpoch>,
-    /// A member's next commit above this offset may be of records that were lost (`stale_commits.rs`).
-    pub doubtful_above: Option<i64>,
+    pub doubt: Option<Doubt>,
     pub fencing: Fencing,
+}
+
+/// The group's next commits may be of records that were lost (`stale_commits.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Doubt {
+    /// Commits up to this offset skip no new records.
+    pub above: i64,
+    /// When the group first committed a higher one.
+    pub passed_at_ms: Option<i64>,
+}
+
+impl Doubt {
+    pub(super) fn above(offset: i64) -> Self {
+        Self { above: offset, passed_at_ms: None }
+    }
 }
 
 /// When the consumer of an offset must be fenced after a lost tail (`shard/fencing.rs`). The numbers are stored.
@@ -167,6 +182,7 @@ pub fn group_tombstone(group: &str) -> CoordinatorRecord {
 
 fn offset_value(value: &CommittedOffset) -> Bytes {
     let fencing = (value.fencing != Fencing::by_epoch(value.leader_epoch)).then_some([value.fencing as u8]);
+    // A doubt alone is not worth an expiry time that Kafka and 0.2.0 cannot read.
     if let Some(expire_timestamp_ms) = value.expire_timestamp_ms
         && value.known_loss.is_none()
         && fencing.is_none()
@@ -184,7 +200,8 @@ fn offset_value(value: &CommittedOffset) -> Bytes {
     }
 
     let known_loss = value.known_loss.map(i32::to_be_bytes);
-    let doubtful_above = value.doubtful_above.map(i64::to_be_bytes);
+    let doubtful_above = value.doubt.map(|doubt| doubt.above.to_be_bytes());
+    let passed_at = value.doubt.and_then(|doubt| doubt.passed_at_ms).map(i64::to_be_bytes);
     let expiry = value.expire_timestamp_ms.map(i64::to_be_bytes);
     let mut tagged = SmallVec::<(u32, &[u8]), 3>::new();
     tagged.extend((!value.topic_id.is_nil()).then_some((TAG_TOPIC_ID, value.topic_id.as_bytes().as_slice())));
@@ -192,6 +209,7 @@ fn offset_value(value: &CommittedOffset) -> Bytes {
     tagged.extend(expiry.as_ref().map(|bytes| (TAG_EXPIRY, bytes.as_slice())));
     tagged.extend(fencing.as_ref().map(|bytes| (TAG_NEEDS_FENCING, bytes.as_slice())));
     tagged.extend(doubtful_above.as_ref().map(|bytes| (TAG_DOUBTFUL_ABOVE, bytes.as_slice())));
+    tagged.extend(passed_at.as_ref().map(|bytes| (TAG_DOUBT_PASSED_AT, bytes.as_slice())));
 
     Writer::new(OFFSET_VALUE_LATEST)
         .i64(value.offset)
@@ -270,12 +288,14 @@ pub fn parse_offset(bytes: &[u8]) -> Result<CommittedOffset, FormatError> {
     let mut topic_id = suffix.and_then(|id| Uuid::from_slice(id).ok()).unwrap_or_default();
     let mut known_loss = None;
     let mut doubtful_above = None;
+    let mut passed_at_ms = None;
     let mut fencing = Fencing::by_epoch(leader_epoch);
     if version >= 4 {
         reader.tagged_fields(|tag, value| match tag {
             TAG_TOPIC_ID => topic_id = Uuid::from_slice(value).unwrap_or_default(),
             TAG_KNOWN_LOSS => known_loss = value.try_into().ok().map(i32::from_be_bytes),
             TAG_DOUBTFUL_ABOVE => doubtful_above = value.try_into().ok().map(i64::from_be_bytes),
+            TAG_DOUBT_PASSED_AT => passed_at_ms = value.try_into().ok().map(i64::from_be_bytes),
             TAG_NEEDS_FENCING => fencing = Fencing::parse(value),
             TAG_EXPIRY => expire_timestamp_ms = value.try_into().ok().map(i64::from_be_bytes),
             _ => {}
@@ -289,7 +309,7 @@ pub fn parse_offset(bytes: &[u8]) -> Result<CommittedOffset, FormatError> {
         expire_timestamp_ms: expire_timestamp_ms.filter(|ms| *ms != -1),
         topic_id,
         known_loss,
-        doubtful_above,
+        doubt: doubtful_above.map(|above| Doubt { above, passed_at_ms }),
         fencing,
     })
 }
@@ -397,7 +417,7 @@ mod tests {
             expire_timestamp_ms: None,
             topic_id: Uuid::from_u128(1),
             known_loss: None,
-            doubtful_above: None,
+            doubt: None,
             fencing: Fencing::Never,
         }
     }
@@ -405,8 +425,12 @@ mod tests {
     #[test]
     fn an_offset_keeps_its_expiry_beside_a_known_loss() {
         for expire_timestamp_ms in [None, Some(2000)] {
-            let value =
-                CommittedOffset { known_loss: Some(5), doubtful_above: Some(42), expire_timestamp_ms, ..committed() };
+            let value = CommittedOffset {
+                known_loss: Some(5),
+                doubt: Some(Doubt { above: 42, passed_at_ms: Some(7) }),
+                expire_timestamp_ms,
+                ..committed()
+            };
             assert_eq!(parse_offset(&offset_value(&value)).unwrap(), value);
         }
     }

@@ -77,7 +77,7 @@ impl CommitPartition {
             expire_timestamp_ms: retention_ms.map(|ms| now_ms.saturating_add(ms)),
             topic_id,
             known_loss: None,
-            doubtful_above: None,
+            doubt: None,
             fencing: Fencing::by_epoch(leader_epoch),
         }
     }

@@ -445,6 +445,9 @@ impl Shard for GroupShard {
         }
         self.forget_rewind_if_fenced();
         self.find_or_put_loss_mark(effects);
+        if rewind.is_some() {
+            self.doubt_all_offsets(effects);
+        }
         self.expire_later(effects);
     }
 

@@ -21,7 +21,7 @@ use super::lost_tails::PartitionLeaders;
 use super::requests::{CommitRequest, TopicResults};
 use super::shard::GroupShard;
 use super::shard::lost_tails::partition_id;
-use super::shard::stale_commits::DoubtfulCommit;
+use super::shard::stale_commits::{DoubtfulCommit, first_loss_after};
 use crate::coordinator::runtime::Effects;
 
 /// The commit of the member's other partitions waits that long too.
@@ -104,8 +104,8 @@ impl PartitionLeaders {
         let image = self.brokers.cluster.image();
         let id = partition_id(&image, &commit.key)?;
         let state = image.partition(&id).filter(|state| state.has_leader())?;
-        // A single node that goes back notes no lost tail, but begins a new leader epoch.
-        let lost_in = image.lost_tail_after(&id, commit.leader_epoch).unwrap_or(state.leader_epoch);
+        // After a power failure, the metadata of a single node show only a new leader epoch.
+        let lost_in = first_loss_after(&image, &id, commit.leader_epoch).unwrap_or(state.leader_epoch);
         let question = OffsetForLeaderPartition::default()
             .with_partition(id.partition)
             .with_current_leader_epoch(state.leader_epoch)

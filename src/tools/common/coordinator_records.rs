@@ -166,7 +166,7 @@ mod tests {
             expire_timestamp_ms,
             topic_id,
             known_loss: None,
-            doubtful_above: None,
+            doubt: None,
             fencing: Fencing::Always,
         };
         let record = records::offset_record("g", "t", 3, &value);

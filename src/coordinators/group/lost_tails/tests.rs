@@ -174,7 +174,7 @@ async fn commit_with_end(world: &World, member: &JoinReply, offset: i64, log_end
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_commit_beyond_a_loss_must_be_within_the_log() {
+async fn commits_must_be_within_the_log_until_the_group_has_read_new_records_for_a_while() {
     let (mut world, member) = member_at(3, NEW).await;
     world.topics(|topics| topics.lose_tail("topic"));
     assert_eq!(commit_with_end(&world, &member, 10, Some(9)).await, 3);
@@ -185,6 +185,14 @@ async fn the_first_commit_beyond_a_loss_must_be_within_the_log() {
     assert_eq!(commit_with_end(&world, &member, 10, None).await, 4);
     assert_eq!(commit_with_end(&world, &member, 10, Some(9)).await, 4);
     assert_eq!(commit_with_end(&world, &member, 7, Some(7)).await, 7);
+    world.fail_over().await;
+    assert_eq!(commit_with_end(&world, &member, 10, Some(9)).await, 7);
+
+    // Time alone does not end it.
+    tokio::time::sleep(Duration::from_secs(301)).await;
+    let member = world.stable_with_one(&mut MemberSim::new()).await;
+    assert_eq!(commit_with_end(&world, &member, 10, Some(9)).await, 7);
+    assert_eq!(commit_with_end(&world, &member, 9, Some(9)).await, 9);
     assert_eq!(commit_with_end(&world, &member, 100, None).await, 100);
 }
 
@@ -213,20 +221,18 @@ async fn a_group_gets_its_first_offset_even_from_a_commit_of_lost_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_only_broker_compares_all_commits_for_a_while_after_it_went_back() {
+async fn the_only_broker_compares_commits_also_after_its_next_start() {
     let mut world = World::new(GroupConfig::default()).await;
     world.coordinator.commit_offsets(commit_request(GROUP, "", -1, 3)).await.unwrap();
     world.topics(|topics| topics.create(GROUP_METADATA_TOPIC, 3));
-    world.coordinator.fence_at_load(&world.coordinator.environment.topics().image, Rewind::Whole);
+    world.coordinator.fence_at_load(&world.coordinator.environment.topics().image, Rewind::Unsynced);
+    world.fail_over().await;
+    tokio::time::sleep(Duration::from_secs(301)).await;
     world.fail_over().await;
 
     let member = world.stable_with_one(&mut MemberSim::new()).await;
+    assert_eq!(commit_with_end(&world, &member, 10, Some(5)).await, 3);
     assert_eq!(commit_with_end(&world, &member, 4, Some(5)).await, 4);
-    assert_eq!(commit_with_end(&world, &member, 10, Some(5)).await, 4);
-
-    tokio::time::sleep(Duration::from_secs(301)).await;
-    let member = world.stable_with_one(&mut MemberSim::new()).await;
-    assert_eq!(commit_with_end(&world, &member, 10, Some(5)).await, 10);
 }
 
 #[tokio::test(start_paused = true)]

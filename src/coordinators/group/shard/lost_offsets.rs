@@ -77,7 +77,7 @@ impl GroupShard {
             expire_timestamp_ms: None,
             topic_id: self.environment.topics().image.topic_id(GROUP_METADATA_TOPIC).unwrap_or_default(),
             known_loss: None,
-            doubtful_above: None,
+            doubt: None,
             fencing: Fencing::Always,
         };
 

@@ -7,7 +7,7 @@ use tracing::warn;
 use super::{Followup, GroupEffects, GroupShard};
 use crate::cluster::{MetadataImage, NO_LEADER};
 use crate::group::offsets::OffsetKey;
-use crate::group::records::{CommittedOffset, Fencing, offset_record};
+use crate::group::records::{CommittedOffset, Doubt, Fencing, offset_record};
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// The lost tails of a partition that an offset does not take into account.
@@ -105,7 +105,7 @@ impl GroupShard {
 
         let Some(before) = self.offsets.get(&key.group, &key.topic, key.partition) else { return true };
         let mut value = CommittedOffset { known_loss: Some(losses.last), ..before.value.clone() };
-        value.doubtful_above = Some(value.doubtful_above.map_or(resumed_at, |earlier| earlier.min(resumed_at)));
+        value.doubt = Some(Doubt::above(value.doubt.map_or(resumed_at, |earlier| earlier.above.min(resumed_at))));
         if value.offset > resumed_at {
             warn!(group = %key.group, topic = %key.topic, partition = key.partition, from = value.offset, to = resumed_at, "the partition has lost records that this group had read. Its offset goes back, so that it skips no new ones");
             if value.checked_epoch().is_some() {

@@ -139,7 +139,7 @@ impl GroupShard {
                         continue;
                     }
                 };
-                value.doubtful_above = self.doubtful_above(&topics.image, &key, value.offset);
+                value.doubt = self.doubt_after(&topics.image, &key, value.offset, now_ms);
                 let record = offset_record(&request.group_id, &topic.name, partition.index, &value);
                 match transaction {
                     Some(producer) => effects.append_in(producer, record),
@@ -315,8 +315,7 @@ impl GroupShard {
         let forgotten = self.offsets.of_forgotten_partitions(&self.environment.topics().image);
         for (key, before) in forgotten.into_iter().filter(|(_, value)| value.offset > 0) {
             tracing::warn!(group = %key.group, topic = %key.topic, partition = key.partition, from = before.offset, "the restored metadata lack a partition that this group had read. Its offset goes back to 0, so that it skips no new records");
-            let value =
-                CommittedOffset { offset: 0, leader_epoch: -1, known_loss: None, doubtful_above: None, ..before };
+            let value = CommittedOffset { offset: 0, leader_epoch: -1, known_loss: None, doubt: None, ..before };
 
             effects.cut();
             effects.append(offset_record(&key.group, &key.topic, key.partition, &value));

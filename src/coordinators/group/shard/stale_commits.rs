@@ -2,12 +2,19 @@
 
 use std::sync::Arc;
 
-use super::GroupShard;
 use super::lost_tails::partition_id;
+use super::{Followup, GroupEffects, GroupShard};
 use crate::cluster::MetadataImage;
+use crate::cluster::decide::forgotten_epochs::restored_in;
+use crate::group::elapsed::is_over;
 use crate::group::offsets::OffsetKey;
+use crate::group::records::{CommittedOffset, Doubt, offset_record};
 use crate::group::requests::CommitRequest;
-use crate::types::LeaderEpoch;
+use crate::types::{LeaderEpoch, TopicIdPartition};
+
+/// One commit of a new record does not show that all clients have dropped their old offsets: it may be a reset, or come
+/// from another member. This is the default of `max.poll.interval.ms`.
+const DOUBT_AFTER_PASSING_MS: i64 = 300_000;
 
 /// An offset in a member's commit that may be of records that were lost.
 pub(in crate::group) struct DoubtfulCommit {
@@ -21,8 +28,14 @@ pub(in crate::group) struct DoubtfulCommit {
     pub place: usize,
 }
 
-fn has_lost_tail(image: &MetadataImage, key: &OffsetKey) -> bool {
-    image.has_lost_tails() && partition_id(image, key).is_some_and(|id| image.last_lost_tail(&id).is_some())
+/// The first loss that a position from this epoch does not know of. A single node notes no lost tail for its restore.
+pub(in crate::group) fn first_loss_after(
+    image: &MetadataImage,
+    id: &TopicIdPartition,
+    leader_epoch: LeaderEpoch,
+) -> Option<LeaderEpoch> {
+    let restore = restored_in(image, id).filter(|restored_in| *restored_in > leader_epoch);
+    image.lost_tail_after(id, leader_epoch).into_iter().chain(restore).min()
 }
 
 impl GroupShard {
@@ -30,7 +43,7 @@ impl GroupShard {
     pub(in crate::group) fn doubtful_commits(&self, request: &CommitRequest) -> Vec<DoubtfulCommit> {
         let mut doubtful = Vec::new();
         let image = &self.environment.topics().image;
-        if request.generation < 0 || !(self.was_rewound_lately || image.has_lost_tails()) {
+        if request.generation < 0 {
             return doubtful;
         }
 
@@ -49,12 +62,10 @@ impl GroupShard {
     }
 
     fn is_doubtful(&self, image: &MetadataImage, key: &OffsetKey, offset: i64) -> bool {
-        // A single node that goes back notes no lost tail.
-        if !self.was_rewound_lately && !has_lost_tail(image, key) {
-            return false;
-        }
-        let Some(before) = self.offsets.get(&key.group, &key.topic, key.partition) else { return true };
-        if self.outdated(image, key.clone()).is_some() {
+        let Some(before) = self.offsets.get(&key.group, &key.topic, key.partition) else {
+            return self.has_had_loss(image, key);
+        };
+        if self.is_outdated(image, key) {
             // Without a leader, the new offset stays outdated and is corrected later. So it may go back.
             let is_offline =
                 partition_id(image, key).and_then(|id| image.partition(&id)).is_some_and(|state| !state.has_leader());
@@ -62,23 +73,61 @@ impl GroupShard {
             // A member that needs a fence must wait for it.
             return !is_harmless && !self.needs_fencing(key, true);
         }
-
-        let is_recent = self.was_rewound_lately || self.fenced_groups.contains(&key.group);
-        let limit = before.value.doubtful_above.or(is_recent.then_some(before.value.offset));
-        limit.is_some_and(|limit| offset > limit)
+        self.doubt_of(&before.value).is_some_and(|doubt| offset > doubt.above.max(before.value.offset))
     }
 
-    /// `CommittedOffset::doubtful_above` for a new commit.
-    pub(super) fn doubtful_above(&self, image: &MetadataImage, key: &OffsetKey, offset: i64) -> Option<i64> {
-        if !has_lost_tail(image, key) {
-            return None;
-        }
-        match self.offsets.get(&key.group, &key.topic, key.partition) {
-            Some(before) if self.outdated(image, key.clone()).is_none() => {
-                before.value.doubtful_above.filter(|limit| offset <= *limit)
-            }
+    fn has_had_loss(&self, image: &MetadataImage, key: &OffsetKey) -> bool {
+        self.was_rewound_lately || partition_id(image, key).is_some_and(|id| first_loss_after(image, &id, -1).is_some())
+    }
+
+    fn is_outdated(&self, image: &MetadataImage, key: &OffsetKey) -> bool {
+        image.has_lost_tails() && self.outdated(image, key.clone()).is_some()
+    }
+
+    /// [`Self::doubt_all_offsets`] leaves some out, and a full disk may take none.
+    fn doubt_of(&self, value: &CommittedOffset) -> Option<Doubt> {
+        value.doubt.or(self.was_rewound_lately.then_some(Doubt::above(value.offset)))
+    }
+
+    /// [`CommittedOffset::doubt`] for a new commit.
+    pub(super) fn doubt_after(
+        &self,
+        image: &MetadataImage,
+        key: &OffsetKey,
+        offset: i64,
+        now_ms: i64,
+    ) -> Option<Doubt> {
+        let before = self.offsets.get(&key.group, &key.topic, key.partition);
+        let Some(before) = before.filter(|_| !self.is_outdated(image, key)) else {
             // Nothing tells whether this is a record from before the loss.
-            _ => Some(offset),
+            return self.has_had_loss(image, key).then_some(Doubt::above(offset));
+        };
+
+        let doubt = self.doubt_of(&before.value)?;
+        if offset <= doubt.above.max(before.value.offset) {
+            return Some(doubt);
+        }
+        match doubt.passed_at_ms {
+            None => Some(Doubt { passed_at_ms: Some(now_ms), ..doubt }),
+            Some(passed_at_ms) => (!is_over(passed_at_ms, DOUBT_AFTER_PASSING_MS, now_ms)).then_some(doubt),
+        }
+    }
+
+    /// The only broker went back. The metadata note no lost tail for that, so the offsets must tell the next start.
+    pub(super) fn doubt_all_offsets(&mut self, effects: &mut GroupEffects) {
+        let keys: Vec<_> = self.groups.keys().flat_map(|group| self.offsets.keys_of(group)).collect();
+        for key in keys {
+            let Some(before) = self.offsets.get(&key.group, &key.topic, key.partition) else { continue };
+            let value = CommittedOffset { doubt: Some(Doubt::above(before.value.offset)), ..before.value.clone() };
+            // A later plain commit would win over the offset of an open transaction.
+            let is_pending = self.offsets.has_pending(&key.group, &key.topic, key.partition);
+            if value.offset < 0 || value == before.value || is_pending {
+                continue;
+            }
+
+            effects.cut();
+            effects.append(offset_record(&key.group, &key.topic, key.partition, &value));
+            effects.follow_up(Followup::Offset(self.offsets.put(key, value)));
         }
     }
 }

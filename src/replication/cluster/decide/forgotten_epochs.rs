@@ -62,14 +62,27 @@ fn is_raised(image: &MetadataImage, leader_epoch: LeaderEpoch) -> bool {
     image.was_restored_after(-1) && leader_epoch >= FORGOTTEN_EPOCHS
 }
 
-/// Whether only a restore, which raises the epochs, can have discarded what was written in this epoch of the partition.
-/// A snapshot raises none, so an epoch may have come twice if it has lasted beyond the restore's claim of the bucket.
-pub fn is_told_apart(image: &MetadataImage, id: TopicIdPartition, leader_epoch: LeaderEpoch) -> bool {
+/// The clock has raised all epochs at least so far at the last restore.
+fn epoch_by_last_restore(image: &MetadataImage) -> LeaderEpoch {
     // The restore notes its time a moment after it has raised the epochs.
     const MARGIN_MS: i64 = 60_000;
 
     let restored_at_ms = Position::of(image).map_or(0, |position| position.restored_at_ms);
-    let is_before_restore = leader_epoch < epoch_by_clock(restored_at_ms - MARGIN_MS);
+    epoch_by_clock(restored_at_ms - MARGIN_MS)
+}
+
+/// If the partition has gone through a restore: all its records since then have at least this epoch.
+pub fn restored_in(image: &MetadataImage, id: &TopicIdPartition) -> Option<LeaderEpoch> {
+    let current = image.partition(id)?.leader_epoch;
+    is_raised(image, current)
+        .then(|| epoch_by_last_restore(image).max(FORGOTTEN_EPOCHS))
+        .filter(|epoch| *epoch <= current)
+}
+
+/// Whether only a restore, which raises the epochs, can have discarded what was written in this epoch of the partition.
+/// A snapshot raises none, so an epoch may have come twice if it has lasted beyond the restore's claim of the bucket.
+pub fn is_told_apart(image: &MetadataImage, id: TopicIdPartition, leader_epoch: LeaderEpoch) -> bool {
+    let is_before_restore = leader_epoch < epoch_by_last_restore(image);
     let was_restored = image.partition(&id).is_some_and(|state| is_raised(image, state.leader_epoch));
     was_restored && (is_before_restore || image.owner().is_restored)
 }
