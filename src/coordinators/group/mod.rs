@@ -255,7 +255,7 @@ impl GroupCoordinator {
     /// OffsetCommit. The caller has checked that the topics exist.
     pub async fn commit_offsets(&self, request: CommitRequest) -> Result<Vec<TopicResults>, ResponseError> {
         let group = request.group_id.clone();
-        let results = self.commit_unless_stale(request).await?;
+        let results = self.commit_unless_stale(Arc::new(request), None).await?;
         self.correct_after_commit(&group, &results).await;
         Ok(results)
     }
@@ -279,11 +279,8 @@ impl GroupCoordinator {
         // The transaction's coordinator is asked only about its first offsets here.
         let mut verified_at = None;
         loop {
-            let asked = Arc::clone(&request);
-            let committed = self.write(&request.group_id, move |shard, effects| {
-                shard.commit_transactional_offsets(producer, verified_at, &asked, effects)
-            });
-            match committed.await {
+            let transaction = stale_commits::Transaction { producer, verified_at };
+            match self.commit_unless_stale(Arc::clone(&request), Some(transaction)).await {
                 Err(ResponseError::ConcurrentTransactions) if attempts > 0 => {}
                 Err(error) => return Err(error),
                 Ok(results) => {

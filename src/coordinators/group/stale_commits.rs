@@ -1,10 +1,10 @@
-//! Ignores a member's commit of records that its partition has lost.
+//! Ignores a commit of records that its partition has lost.
 //!
 //! A correction (`lost_tails.rs`) or a fence does not reach the offsets that an application keeps for a later commit.
-//! Kafka Connect's sinks and kafka-go commit them as new members, and the next consumer would skip new records. Such a
-//! commit shows only by being beyond the log's end.
+//! Kafka Connect's sinks and kafka-go commit them as new members, and the next consumer would skip new records. Without
+//! a true leader epoch, such a commit shows only by being beyond the log's end.
 //!
-//! The member gets no error. It would repeat the commit until the log has grown that far, and some clients read none of
+//! The client gets no error. It would repeat the commit until the log has grown that far, and some clients read none of
 //! their partitions meanwhile.
 
 use futures_util::future::join_all;
@@ -17,14 +17,19 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 
 use super::GroupCoordinator;
+use super::ended_transactions::Moment;
 use super::lost_tails::PartitionLeaders;
+use super::offsets::OffsetKey;
 use super::requests::{CommitRequest, TopicResults};
 use super::shard::GroupShard;
 use super::shard::lost_tails::partition_id;
 use super::shard::stale_commits::{DoubtfulCommit, first_loss_after};
+use crate::cluster::MetadataImage;
+use crate::coordinator::records::Producer;
 use crate::coordinator::runtime::Effects;
+use crate::types::LeaderEpoch;
 
-/// The commit of the member's other partitions waits that long too.
+/// The commit of the client's other partitions waits that long too.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -33,40 +38,59 @@ pub(super) type PartitionOffsets = HashMap<(Arc<str>, i32), i64>;
 
 enum FirstTry {
     Done(Vec<TopicResults>),
-    NeedsLogEnds(CommitRequest, Vec<DoubtfulCommit>),
+    NeedsEnds(Vec<DoubtfulCommit>),
+}
+
+/// The arguments of [`GroupShard::commit_transactional_offsets`].
+#[derive(Clone, Copy)]
+pub(super) struct Transaction {
+    pub producer: Producer,
+    pub verified_at: Option<Moment>,
+}
+
+/// Of a commit that does not count.
+#[derive(Clone, Copy)]
+enum Outcome {
+    Ignored,
+    Replaced(i64),
+}
+
+/// The last leader epoch before the first loss that this commit may not know of.
+fn epoch_before_loss(image: &MetadataImage, commit: &DoubtfulCommit) -> Option<LeaderEpoch> {
+    Some(first_loss_after(image, &partition_id(image, &commit.key)?, commit.leader_epoch)? - 1)
 }
 
 impl PartitionLeaders {
+    /// The highest offsets that these commits can have: the log's end, or that of the epochs before the loss.
     /// Leaves out the partitions that have no leader, or whose leader does not answer in time.
-    async fn log_ends(&self, doubtful: &[DoubtfulCommit]) -> PartitionOffsets {
+    async fn ends(&self, doubtful: &[DoubtfulCommit]) -> PartitionOffsets {
         let deadline = Instant::now() + LEADER_TIMEOUT;
-        let mut log_ends = PartitionOffsets::new();
+        let mut ends = PartitionOffsets::new();
         // While a leadership moves, one of the two brokers has old metadata for a moment.
-        while self.add_log_ends(doubtful, deadline, &mut log_ends).await && Instant::now() + RETRY_PAUSE < deadline {
+        while self.add_ends(doubtful, deadline, &mut ends).await && Instant::now() + RETRY_PAUSE < deadline {
             sleep(RETRY_PAUSE).await;
         }
-        log_ends
+        ends
     }
 
     /// Returns whether a leader has left an end unknown. Unlike ListOffsets, this request needs no right on the topics.
-    async fn add_log_ends(
-        &self,
-        doubtful: &[DoubtfulCommit],
-        deadline: Instant,
-        log_ends: &mut PartitionOffsets,
-    ) -> bool {
+    async fn add_ends(&self, doubtful: &[DoubtfulCommit], deadline: Instant, ends: &mut PartitionOffsets) -> bool {
         let image = &self.brokers.cluster.image();
         let mut questions = BTreeMap::<_, BTreeMap<i32, OffsetForLeaderPartition>>::new();
-        for DoubtfulCommit { key, .. } in doubtful {
-            if log_ends.contains_key(&(Arc::clone(&key.topic), key.partition)) {
+        for commit @ DoubtfulCommit { key, .. } in doubtful {
+            if ends.contains_key(&(Arc::clone(&key.topic), key.partition)) {
                 continue;
             }
             let state = image.topic(&key.topic).and_then(|topic| topic.partition(key.partition));
             let Some(state) = state.filter(|state| state.has_leader()) else { continue };
+            let last_epoch = match commit.is_true_epoch {
+                true => epoch_before_loss(image, commit).unwrap_or(commit.leader_epoch),
+                false => state.leader_epoch,
+            };
             let question = OffsetForLeaderPartition::default()
                 .with_partition(key.partition)
                 .with_current_leader_epoch(state.leader_epoch)
-                .with_leader_epoch(state.leader_epoch);
+                .with_leader_epoch(last_epoch);
             questions.entry((state.leader, Arc::clone(&key.topic))).or_default().insert(key.partition, question);
         }
 
@@ -75,23 +99,23 @@ impl PartitionLeaders {
         });
         let answers = join_all(asked.collect::<Vec<_>>()).await;
 
-        let wanted = log_ends.len() + questions.values().map(BTreeMap::len).sum::<usize>();
+        let wanted = ends.len() + questions.values().map(BTreeMap::len).sum::<usize>();
         for (((_, topic), questions), answer) in questions.iter().zip(answers) {
-            let Ok(Ok(ends)) = answer else { continue };
-            for (partition, end) in questions.keys().zip(ends) {
-                log_ends.extend(end.ok().flatten().map(|end| ((Arc::clone(topic), *partition), end)));
+            let Ok(Ok(answered)) = answer else { continue };
+            for (partition, end) in questions.keys().zip(answered) {
+                ends.extend(end.ok().flatten().map(|end| ((Arc::clone(topic), *partition), end)));
             }
         }
-        log_ends.len() < wanted
+        ends.len() < wanted
     }
 
     /// Where the logs went on after their loss, for the first commits that are beyond the end.
-    async fn resumed_at(&self, doubtful: &[DoubtfulCommit], log_ends: &PartitionOffsets) -> PartitionOffsets {
+    async fn resumed_at(&self, doubtful: &[DoubtfulCommit], ends: &PartitionOffsets) -> PartitionOffsets {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         let mut offsets = PartitionOffsets::new();
-        for commit in doubtful.iter().filter(|commit| commit.is_first) {
+        for commit in doubtful.iter().filter(|commit| commit.safe_offset.is_none()) {
             let partition = (Arc::clone(&commit.key.topic), commit.key.partition);
-            if log_ends.get(&partition).is_some_and(|log_end| commit.offset > *log_end)
+            if ends.get(&partition).is_some_and(|end| commit.offset > *end)
                 && let Ok(Some(offset)) = timeout_at(deadline, self.first_offset_after_loss(commit)).await
             {
                 offsets.insert(partition, offset);
@@ -105,11 +129,11 @@ impl PartitionLeaders {
         let id = partition_id(&image, &commit.key)?;
         let state = image.partition(&id).filter(|state| state.has_leader())?;
         // After a power failure, the metadata of a single node show only a new leader epoch.
-        let lost_in = first_loss_after(&image, &id, commit.leader_epoch).unwrap_or(state.leader_epoch);
+        let last_epoch = epoch_before_loss(&image, commit).unwrap_or(state.leader_epoch - 1);
         let question = OffsetForLeaderPartition::default()
             .with_partition(id.partition)
             .with_current_leader_epoch(state.leader_epoch)
-            .with_leader_epoch(lost_in - 1);
+            .with_leader_epoch(last_epoch);
 
         let mut ends = self.epoch_ends(&image, state.leader, &commit.key.topic, vec![question]).await.ok()?;
         ends.pop()?.ok()?
@@ -117,73 +141,115 @@ impl PartitionLeaders {
 }
 
 impl GroupCoordinator {
-    pub(super) async fn commit_unless_stale(&self, request: CommitRequest) -> Result<Vec<TopicResults>, ResponseError> {
-        let group = Arc::clone(&request.group_id);
-        let Some(leaders) = &self.leaders else {
-            return self.write(&group, move |shard, effects| shard.commit_offsets(&request, effects)).await;
-        };
+    pub(super) async fn commit_unless_stale(
+        &self,
+        request: Arc<CommitRequest>,
+        transaction: Option<Transaction>,
+    ) -> Result<Vec<TopicResults>, ResponseError> {
+        let Some(leaders) = &self.leaders else { return self.commit_as_is(request, transaction).await };
 
+        let asked = Arc::clone(&request);
         let commit = move |shard: &mut GroupShard, effects: &mut Effects<GroupShard>| {
-            let doubtful = shard.doubtful_commits(&request);
+            let doubtful = shard.doubtful_commits(&asked, transaction.is_some());
             match doubtful.is_empty() {
-                true => shard.commit_offsets(&request, effects).map(FirstTry::Done),
-                false => Ok(FirstTry::NeedsLogEnds(request, doubtful)),
+                true => commit(shard, &asked, transaction, effects).map(FirstTry::Done),
+                false => Ok(FirstTry::NeedsEnds(doubtful)),
             }
         };
-        match self.write(&group, commit).await? {
+        match self.write(&request.group_id, commit).await? {
             FirstTry::Done(results) => Ok(results),
-            FirstTry::NeedsLogEnds(request, doubtful) => {
-                let log_ends = Box::pin(leaders.log_ends(&doubtful)).await;
-                let resumed_at = Box::pin(leaders.resumed_at(&doubtful, &log_ends)).await;
-                Box::pin(self.commit_within(request, doubtful, &log_ends, &resumed_at)).await
+            FirstTry::NeedsEnds(doubtful) => {
+                let ends = Box::pin(leaders.ends(&doubtful)).await;
+                let resumed_at = Box::pin(leaders.resumed_at(&doubtful, &ends)).await;
+                let request = Arc::unwrap_or_clone(request);
+                Box::pin(self.commit_within(request, transaction, doubtful, &ends, &resumed_at)).await
             }
         }
     }
 
-    /// Commits the request, except for the `doubtful` offsets that may be beyond their log's end.
+    async fn commit_as_is(
+        &self,
+        request: Arc<CommitRequest>,
+        transaction: Option<Transaction>,
+    ) -> Result<Vec<TopicResults>, ResponseError> {
+        let group = Arc::clone(&request.group_id);
+        self.write(&group, move |shard, effects| commit(shard, &request, transaction, effects)).await
+    }
+
+    /// Commits the request, except for the `doubtful` offsets that may be beyond their `ends`.
     pub(super) async fn commit_within(
         &self,
         mut request: CommitRequest,
+        transaction: Option<Transaction>,
         doubtful: Vec<DoubtfulCommit>,
-        log_ends: &PartitionOffsets,
+        ends: &PartitionOffsets,
         resumed_at: &PartitionOffsets,
     ) -> Result<Vec<TopicResults>, ResponseError> {
-        let mut ignored = Vec::new();
+        let mut notes = Vec::new();
         for commit in doubtful.into_iter().rev() {
-            let DoubtfulCommit { key, offset, .. } = &commit;
-            let partitions = &mut request.topics[commit.topic_place].partitions;
-            let partition = (Arc::clone(&key.topic), key.partition);
-            match log_ends.get(&partition).copied() {
-                Some(log_end) if *offset <= log_end => {}
+            let partition = (Arc::clone(&commit.key.topic), commit.key.partition);
+            let end = ends.get(&partition).copied();
+            let outcome = match (end, commit.safe_offset) {
+                (Some(end), _) if commit.offset <= end => continue,
                 // Without any offset, the next consumer would follow `auto.offset.reset`, and could skip more.
-                _ if commit.is_first => {
-                    if let Some(&resumed_at) = resumed_at.get(&partition) {
-                        warn!(group = %key.group, topic = %key.topic, partition = key.partition, offset, resumed_at, "a member commits records that the partition has lost. The group begins with the first record after the loss");
-                        partitions[commit.place].offset = resumed_at;
-                        partitions[commit.place].leader_epoch = -1;
-                    }
+                (Some(end), None) => {
+                    Outcome::Replaced(resumed_at.get(&partition).map_or(end, |offset| end.min(*offset)))
                 }
-                log_end => {
-                    partitions.remove(commit.place);
-                    ignored.push((commit, log_end));
+                // The transaction has processed the records before the loss, so they must not come again.
+                (Some(_), Some(safe_offset)) if transaction.is_some() => Outcome::Replaced(safe_offset),
+                (Some(_), Some(_)) => Outcome::Ignored,
+                (None, Some(_)) if transaction.is_none() && request.generation >= 0 => Outcome::Ignored,
+                // No later commit makes up for a reset, or for that of a transaction.
+                (None, _) => continue,
+            };
+
+            let partitions = &mut request.topics[commit.topic_place].partitions;
+            match outcome {
+                Outcome::Replaced(offset) => {
+                    partitions[commit.place].offset = offset;
+                    partitions[commit.place].leader_epoch = -1;
                 }
+                Outcome::Ignored => drop(partitions.remove(commit.place)),
             }
+            notes.push((commit, end, outcome));
         }
 
-        let group = Arc::clone(&request.group_id);
-        let mut results = self.write(&group, move |shard, effects| shard.commit_offsets(&request, effects)).await?;
-
-        for (DoubtfulCommit { key, offset, topic_place, place, .. }, log_end) in ignored.into_iter().rev() {
-            match log_end {
-                Some(log_end) => {
-                    warn!(%group, topic = %key.topic, partition = key.partition, offset, log_end, "a member commits records that the partition has lost. The group keeps its offset, so that it skips no new ones");
-                }
-                None => {
-                    warn!(%group, topic = %key.topic, partition = key.partition, offset, "a member may commit records that the partition has lost, and the leader does not answer. The group keeps its offset until a later commit");
-                }
+        let mut results = self.commit_as_is(Arc::new(request), transaction).await?;
+        for (commit, end, outcome) in notes.into_iter().rev() {
+            log(&commit, end, outcome);
+            if let Outcome::Ignored = outcome {
+                results[commit.topic_place].partitions.insert(commit.place, (commit.key.partition, None));
             }
-            results[topic_place].partitions.insert(place, (key.partition, None));
         }
         Ok(results)
+    }
+}
+
+fn commit(
+    shard: &mut GroupShard,
+    request: &CommitRequest,
+    transaction: Option<Transaction>,
+    effects: &mut Effects<GroupShard>,
+) -> Result<Vec<TopicResults>, ResponseError> {
+    match transaction {
+        Some(Transaction { producer, verified_at }) => {
+            shard.commit_transactional_offsets(producer, verified_at, request, effects)
+        }
+        None => shard.commit_offsets(request, effects),
+    }
+}
+
+fn log(commit: &DoubtfulCommit, end: Option<i64>, outcome: Outcome) {
+    let DoubtfulCommit { key: OffsetKey { group, topic, partition }, offset, .. } = commit;
+    match (outcome, end) {
+        (Outcome::Replaced(instead), _) => {
+            warn!(%group, %topic, partition, offset, instead, "a client commits records that the partition has lost. The group gets a lower offset, so that it skips no new ones");
+        }
+        (Outcome::Ignored, Some(end)) => {
+            warn!(%group, %topic, partition, offset, end, "a client commits records that the partition has lost. The group keeps its offset, so that it skips no new ones. To set an offset beyond the end on purpose, delete the old one first");
+        }
+        (Outcome::Ignored, None) => {
+            warn!(%group, %topic, partition, offset, "a member may commit records that the partition has lost, and the leader does not answer. The group keeps its offset until a later commit");
+        }
     }
 }

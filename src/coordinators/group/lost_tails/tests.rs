@@ -12,6 +12,7 @@ use crate::group::consumer::partitions::Partitions;
 use crate::group::records::Fencing;
 use crate::group::requests::{CommitPartition, CommitRequest};
 use crate::group::simulation::{GROUP, MemberSim, World, commit_request};
+use crate::group::stale_commits::Transaction;
 use crate::protocol::end_marker::EndMarker;
 
 /// Versions of OffsetCommit. Both send a leader epoch.
@@ -165,10 +166,11 @@ async fn commit_with_end(world: &World, member: &JoinReply, offset: i64, log_end
     partitions.push(CommitPartition { index: 1, offset: 0, ..partitions[0].clone() });
 
     let asked = request.clone();
-    let doubtful = world.coordinator.read(world.partition(), move |shard| shard.doubtful_commits(&asked)).await;
+    let doubtful = world.coordinator.read(world.partition(), move |shard| shard.doubtful_commits(&asked, false)).await;
     let log_ends = log_end.map(|end| (("topic".into(), 0), end)).into_iter().collect();
     let resumed_at = log_end.map(|_| (("topic".into(), 0), 5)).into_iter().collect();
-    let results = world.coordinator.commit_within(request, doubtful.unwrap(), &log_ends, &resumed_at).await.unwrap();
+    let results =
+        world.coordinator.commit_within(request, None, doubtful.unwrap(), &log_ends, &resumed_at).await.unwrap();
     assert_eq!(results[0].partitions, [(0, None), (1, None)]);
     world.committed().await
 }
@@ -206,6 +208,39 @@ async fn a_member_can_go_back_while_its_partition_has_no_leader() {
 
     correct(&world).await.unwrap();
     assert_eq!(world.committed().await, 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_from_outside_must_be_within_the_log_if_the_group_has_an_offset() {
+    let mut world = World::new(GroupConfig::default()).await;
+    world.topics(|topics| topics.lose_tail("topic"));
+    world.topics(|topics| topics.resume_at("topic", 5));
+
+    let outsider = JoinReply::refused(UnknownMemberId, "");
+    assert_eq!(commit_with_end(&world, &outsider, 10, Some(7)).await, 10);
+    assert_eq!(commit_with_end(&world, &outsider, 20, Some(15)).await, 10);
+    assert_eq!(commit_with_end(&world, &outsider, 20, None).await, 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_commits_up_to_the_loss_and_needs_no_leader() {
+    for (log_end, stored) in [(Some(7), 5), (Some(10), 10), (None, 10)] {
+        let (mut world, _) = member_at(3, NEW).await;
+        world.topics(|topics| topics.lose_tail("topic"));
+        correct(&world).await.unwrap();
+
+        let mut request = commit_request(GROUP, "", -1, 10);
+        request.topics[0].partitions[0].leader_epoch = -1;
+        let asked = request.clone();
+        let doubtful = world.coordinator.read(world.partition(), move |shard| shard.doubtful_commits(&asked, true));
+        let verified_at = Some(world.coordinator.environment.moments.now());
+        let transaction = Some(Transaction { producer: Producer { id: 7, epoch: 0 }, verified_at });
+        let ends = log_end.map(|end| (("topic".into(), 0), end)).into_iter().collect();
+        world.coordinator.commit_within(request, transaction, doubtful.await.unwrap(), &ends, &ends).await.unwrap();
+
+        let pending = world.coordinator.read(world.partition(), |shard| shard.all_pending_offsets()).await.unwrap();
+        assert_eq!(pending[0].2.offset, stored);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,20 +9,22 @@ use crate::cluster::decide::forgotten_epochs::restored_in;
 use crate::group::elapsed::is_over;
 use crate::group::offsets::OffsetKey;
 use crate::group::records::{CommittedOffset, Doubt, offset_record};
-use crate::group::requests::CommitRequest;
+use crate::group::requests::{CommitPartition, CommitRequest};
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// One commit of a new record does not show that all clients have dropped their old offsets: it may be a reset, or come
 /// from another member. This is the default of `max.poll.interval.ms`.
 const DOUBT_AFTER_PASSING_MS: i64 = 300_000;
 
-/// An offset in a member's commit that may be of records that were lost.
+/// An offset in a commit that may be of records that were lost.
 pub(in crate::group) struct DoubtfulCommit {
     pub key: OffsetKey,
     pub offset: i64,
     pub leader_epoch: LeaderEpoch,
-    /// The group has no offset for this partition yet.
-    pub is_first: bool,
+    /// Whether that is the epoch of the last record that the client has read.
+    pub is_true_epoch: bool,
+    /// An offset that skips no new records, or is corrected later. `None` if the group has none for this partition yet.
+    pub safe_offset: Option<i64>,
     /// Its place among the request's topics, and among that topic's partitions.
     pub topic_place: usize,
     pub place: usize,
@@ -40,21 +42,41 @@ pub(in crate::group) fn first_loss_after(
 
 impl GroupShard {
     /// In the order of the request.
-    pub(in crate::group) fn doubtful_commits(&self, request: &CommitRequest) -> Vec<DoubtfulCommit> {
+    pub(in crate::group) fn doubtful_commits(
+        &self,
+        request: &CommitRequest,
+        in_transaction: bool,
+    ) -> Vec<DoubtfulCommit> {
         let mut doubtful = Vec::new();
         let image = &self.environment.topics().image;
-        if request.generation < 0 {
-            return doubtful;
-        }
-
         for (topic_place, topic) in request.topics.iter().enumerate() {
             for (place, commit) in topic.partitions.iter().enumerate() {
                 let (group, topic) = (Arc::clone(&request.group_id), Arc::clone(&topic.name));
                 let key = OffsetKey { group, topic, partition: commit.index };
-                if self.is_doubtful(image, &key, commit.offset) {
-                    let is_first = self.offsets.get(&key.group, &key.topic, key.partition).is_none();
-                    let (offset, leader_epoch) = (commit.offset, commit.leader_epoch);
-                    doubtful.push(DoubtfulCommit { key, offset, leader_epoch, is_first, topic_place, place });
+                let CommitPartition { offset, leader_epoch, .. } = *commit;
+                if !self.is_doubtful(image, &key, offset) {
+                    continue;
+                }
+
+                let is_true_epoch = self.true_epoch(request, in_transaction, &key, leader_epoch).is_some();
+                let safe_offset = self.safe_offset(image, &key);
+                let is_compared = if is_true_epoch {
+                    // Otherwise `known_loss` judges it, which needs no leader.
+                    self.has_unnoted_loss(image, &key)
+                } else {
+                    // People copy a group's offsets to a cluster before its records are there.
+                    safe_offset.is_some() || request.generation >= 0 || in_transaction
+                };
+                if is_compared {
+                    doubtful.push(DoubtfulCommit {
+                        key,
+                        offset,
+                        leader_epoch,
+                        is_true_epoch,
+                        safe_offset,
+                        topic_place,
+                        place,
+                    });
                 }
             }
         }
@@ -78,6 +100,19 @@ impl GroupShard {
 
     fn has_had_loss(&self, image: &MetadataImage, key: &OffsetKey) -> bool {
         self.was_rewound_lately || partition_id(image, key).is_some_and(|id| first_loss_after(image, &id, -1).is_some())
+    }
+
+    /// Whether the partition's last loss may be one of a single node, which notes no lost tail.
+    fn has_unnoted_loss(&self, image: &MetadataImage, key: &OffsetKey) -> bool {
+        let is_restored = |id| restored_in(image, &id) > image.last_lost_tail(&id);
+        self.was_rewound_lately
+            || partition_id(image, key).is_some_and(|id| image.last_lost_tail(&id).is_none() || is_restored(id))
+    }
+
+    fn safe_offset(&self, image: &MetadataImage, key: &OffsetKey) -> Option<i64> {
+        let value = &self.offsets.get(&key.group, &key.topic, key.partition)?.value;
+        let doubt = value.doubt.filter(|_| !self.is_outdated(image, key));
+        Some(doubt.map_or(value.offset, |doubt| doubt.above.max(value.offset)))
     }
 
     fn is_outdated(&self, image: &MetadataImage, key: &OffsetKey) -> bool {
