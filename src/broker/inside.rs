@@ -38,6 +38,10 @@ pub mod protocol {
     pub use crate::protocol::schema::{request as request_schema, write as write_message};
 }
 
+pub mod replica {
+    pub use crate::replica::rows::{STRAY_SINCE, row};
+}
+
 pub mod security {
     pub use crate::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
     pub use crate::security::acls::Acls;
@@ -46,10 +50,11 @@ pub mod security {
 }
 
 pub mod store {
+    pub use crate::store::disk::{DiskStore, StoreOptions};
     pub use crate::store::hot_path::group_bytes;
     pub use crate::store::{
         Append, BoxFuture, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest, Replacement,
-        Retention, Run, RunInfo, Select, StateKind, StoreError, StoreStatus, Write,
+        Retention, Run, RunInfo, Select, StateKind, StoreAdmin, StoreError, StoreStatus, Write,
     };
 }
 

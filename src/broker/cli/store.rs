@@ -265,7 +265,7 @@ fn strays(path: &Path, remove: bool, only: &StrayFilter) -> Result<u8, String> {
             println!(
                 "  It is an unused copy of a replica, and may have records of its own. Removing it needs --topic-id."
             );
-        } else if only.topic_id.is_none() && marks.number(rows::LAST_COPY).is_some() {
+        } else if only.topic_id.is_none() && marks.number(rows::LAST_COPY) != Some(0) {
             println!("  It may have the last copy of records of an existing topic. Removing it needs --topic-id.");
         } else {
             found.push(row.local_id);

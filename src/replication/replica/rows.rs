@@ -19,7 +19,8 @@ pub const STRAY_SINCE: &[u8] = b"stray-since";
 pub const STRAY_KEPT: &[u8] = b"stray-kept";
 /// Set beside these on an unused copy of a replica. A person must name its topic to remove it.
 pub const SECOND_COPY: &[u8] = b"second-copy";
-/// The same for a former replica that may have records which its partition lacks.
+/// 1 if a stray may have records that its partition lacks, and 0 if not. Without a 0, a person must name its topic too:
+/// 0.2.0 writes no such row.
 pub const LAST_COPY: &[u8] = b"last-copy";
 /// Set on the unfinished copy of a move that has ended. No start continues that move.
 pub const MOVE_ENDED: &[u8] = b"move-ended";

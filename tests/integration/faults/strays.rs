@@ -1,10 +1,13 @@
 //! Partitions that exist in the store but not in the metadata: set aside, reported, and removed later.
 
 use bytes::Bytes;
+use ottla::inside::replica::{STRAY_SINCE, row};
+use ottla::inside::store::{DiskStore, Durability, LogStore, StoreAdmin, StoreOptions, Write};
 use std::path::Path;
 use std::process::Command;
+use uuid::Uuid;
 
-use crate::broker::Process;
+use crate::broker::{Process, command};
 use crate::client::{PLAIN, batch};
 use crate::eventually;
 
@@ -25,25 +28,59 @@ fn says(broker: &Process, what: &str) -> usize {
     broker.output().lines().filter(|line| line.contains(what)).count()
 }
 
-#[test]
-fn partitions_without_a_topic_are_set_aside_and_removed_later() {
-    let folder = tempfile::tempdir().unwrap();
-    let (data, before) = (folder.path().join("data"), folder.path().join("before"));
-    let broker = start(folder.path(), FOR_LONG);
+/// Leaves two partitions of the deleted topic `gone` in the store. Returns the id of the topic `kept`.
+fn leave_deleted_topic(folder: &Path) -> Uuid {
+    let (data, before) = (folder.join("data"), folder.join("before"));
+    let broker = start(folder, FOR_LONG);
     let mut client = broker.client();
-    client.create_topic("kept", 1, &[]);
+    let kept = client.create_topic("kept", 1, &[]);
     client.create_topic("gone", 2, &[]);
     for topic in ["kept", "gone"] {
         client.append(topic, 0, batch(PLAIN, &["value"]));
     }
     broker.kill();
     copy(&data, &before);
-    let broker = start(folder.path(), FOR_LONG);
+    let broker = start(folder, FOR_LONG);
     broker.client().delete_topic("gone");
     broker.kill();
     // The quorum has the deletion, the store has the old data: the state after a kill in between.
     copy(&data.join("history"), &before.join("history"));
     copy(&before, &data);
+    kept
+}
+
+/// Writes the only mark that 0.2.0 gives a replica that has moved away.
+async fn set_aside_like_an_older_version(data: &Path, topic_id: Uuid) {
+    let store = DiskStore::open(StoreOptions::new(data)).unwrap();
+    let replica = store.partitions().unwrap().into_iter().find(|row| row.id.topic_id == topic_id).unwrap();
+    let mark = Write::State { local_id: replica.local_id, state: vec![row(STRAY_SINCE, Some(0))] };
+    store.submit(mark, Durability::Synced, Box::new(drop)).unwrap();
+    store.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_command_removes_unnamed_strays_only_if_a_broker_has_seen_that_they_have_no_topic() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let kept = leave_deleted_topic(folder.path());
+    assert_eq!(start(folder.path(), FOR_LONG).terminate().0.code(), Some(0));
+    set_aside_like_an_older_version(&data, kept).await;
+
+    let remove = |options: &[&str]| {
+        let output = command(&["store", "strays", "--remove"]).args(options).arg(&data).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let said = remove(&[]);
+    assert!(said.contains("removed 2 partitions") && said.contains("--topic-id"), "{said}");
+    let said = remove(&["--topic-id", &kept.to_string()]);
+    assert!(said.contains("removed 1 partitions"), "{said}");
+}
+
+#[test]
+fn partitions_without_a_topic_are_set_aside_and_removed_later() {
+    let folder = tempfile::tempdir().unwrap();
+    leave_deleted_topic(folder.path());
 
     for _ in 0..2 {
         let broker = start(folder.path(), FOR_LONG);

@@ -67,7 +67,7 @@ pub(super) struct Stray {
     is_reported: bool,
     /// What the last complete round of checks has found. `None` before the first.
     has_other_copy: Option<bool>,
-    /// What this process has stored in the row [`LAST_COPY`].
+    /// What the row [`LAST_COPY`] says.
     is_marked_as_last: Option<bool>,
 }
 
@@ -150,13 +150,6 @@ pub(super) fn may_delete_at_once(image: &MetadataImage, partition: &Partition) -
     accounts_for(image, id) && !relies_on_bucket && matches_leader
 }
 
-/// A new stray of an existing partition counts as a last copy, until a check has seen the other copies. That check may
-/// be days away, or get no answer.
-fn first_last_copy_mark(image: &MetadataImage, stray: &PartitionRow) -> StateRow {
-    let may_be_last = image.partition(&stray.id).is_some() && stray.log_start_offset < stray.log_end_offset;
-    row(LAST_COPY, may_be_last.then_some(1))
-}
-
 /// Stored when a partition is created.
 pub(super) fn note_creation(local_id: LocalId, metadata_offset: i64) -> Write {
     Write::State { local_id, state: vec![row(CREATED_AT, Some(metadata_offset))] }
@@ -210,12 +203,12 @@ impl ReplicaManager {
                 && old_mark.is_none()
                 && (has_moved_away || rows.number(CREATED_AT).is_some_and(has_seen));
             let may_be_newer = recognised.is_none() || old_mark == Some(KEPT_IN_RESTORE);
-            let stray = Stray { may_be_newer, ..Stray::new(since_ms.unwrap_or(now_ms), is_over) };
+            let is_marked_as_last = rows.number(LAST_COPY).map(|mark| mark != 0);
+            let stray = Stray { may_be_newer, is_marked_as_last, ..Stray::new(since_ms.unwrap_or(now_ms), is_over) };
 
             let mark = if may_be_newer { Some(KEPT_IN_RESTORE) } else { (!is_over).then_some(1) };
             if since_ms.is_none() || mark != old_mark {
-                let mut state = vec![row(STRAY_SINCE, Some(stray.since_ms)), row(STRAY_KEPT, mark)];
-                state.extend(since_ms.is_none().then(|| first_last_copy_mark(image, &found.row)));
+                let state = vec![row(STRAY_SINCE, Some(stray.since_ms)), row(STRAY_KEPT, mark)];
                 submit_and_wait(store, vec![Write::State { local_id: found.row.local_id, state }]).await?;
             }
             let (bytes, log_dir) = (found.row.size_bytes, store.path().display());
@@ -264,11 +257,7 @@ impl ReplicaManager {
 
         info!(topic = %partition.topic(), partition = id.partition, "set a replica aside until it is sure that nobody needs it");
         let is_over = accounts_for(image, &id);
-        let state = vec![
-            rows::row(STRAY_SINCE, Some(MOVED_AWAY)),
-            rows::row(STRAY_KEPT, (!is_over).then_some(1)),
-            first_last_copy_mark(image, &row),
-        ];
+        let state = vec![rows::row(STRAY_SINCE, Some(MOVED_AWAY)), rows::row(STRAY_KEPT, (!is_over).then_some(1))];
         // If this fails, the next start sets it aside like any other stray.
         let _ = log.store_rows(state);
 
@@ -579,7 +568,6 @@ impl ReplicaManager {
         }
 
         self.check_for_removal(image, is_due).await;
-        self.mark_last_copies(image);
         Ok(removed)
     }
 

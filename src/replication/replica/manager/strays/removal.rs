@@ -37,18 +37,20 @@ impl ReplicaManager {
         }
     }
 
-    /// `ottla store strays --remove` has no metadata. It learns from this mark which strays it must spare.
+    /// `ottla store strays --remove` has no metadata. It learns from this mark which strays it may remove. Checks of the
+    /// other copies do not count, because the command can come much later.
     pub(super) fn mark_last_copies(&self, image: &MetadataImage) {
         for found in self.strays() {
-            let is_last = match self.doubt(image, &found) {
-                Some(Doubt::NoLeader | Doubt::MissedRewind | Doubt::LostObject | Doubt::DamagedLeader) => true,
-                // These say nothing against what an earlier run has found.
-                Some(Doubt::Forgotten | Doubt::Unanswered | Doubt::Unchecked) => continue,
-                None => false,
-            };
-            let before = self.change_stray(&found.row.id, |stray| stray.is_marked_as_last.replace(is_last));
-            if before.is_some_and(|before| before != Some(is_last)) {
-                let mark = row(LAST_COPY, is_last.then_some(1));
+            let PartitionRow { id, log_start_offset, log_end_offset, .. } = found.row;
+            let old_mark = found.stray.and_then(|stray| stray.is_marked_as_last);
+            // Metadata that have forgotten a topic say nothing against what an earlier run has seen.
+            let may_exist = image.partition(&id).is_some() || (old_mark == Some(true) && !accounts_for(image, &id));
+            let is_last = may_exist && log_start_offset < log_end_offset;
+
+            if old_mark != Some(is_last)
+                && self.change_stray(&id, |stray| stray.is_marked_as_last = Some(is_last)).is_some()
+            {
+                let mark = row(LAST_COPY, Some(is_last.into()));
                 self.store_marks(&found, vec![mark], "cannot note whether a former replica may be a last copy");
             }
         }
@@ -86,41 +88,65 @@ impl ReplicaManager {
 mod tests {
     use super::super::super::tests::{World, with_a_record};
     use super::Doubt;
+    use crate::cluster::metadata::format::FEATURE;
     use crate::cluster::metadata::record::{NO_LEADER, PartitionState, Record};
     use crate::replica::manager::submit_and_wait;
-    use crate::replica::rows::{self, LAST_COPY};
-    use crate::store::Write;
+    use crate::replica::rows::{self, LAST_COPY, STRAY_SINCE, row};
+    use crate::store::{LocalId, StateRow, Write};
+    use crate::types::{BrokerId, TopicIdPartition};
+
+    fn moved_away(id: TopicIdPartition, leader: BrokerId) -> Record {
+        let state = PartitionState::new([2].into_iter().collect(), [2].into_iter().collect()).unwrap();
+        let state = PartitionState { leader, leader_epoch: 1, partition_epoch: 1, ..state };
+        Record::PartitionChanged { topic_id: id.topic_id, partition: 0, state }
+    }
+
+    async fn store_rows(world: &World, local_id: LocalId, state: Vec<StateRow>) {
+        submit_and_wait(&world.replicas.options.stores[0], vec![Write::State { local_id, state }]).await.unwrap();
+    }
+
+    async fn stored_mark(world: &World, local_id: LocalId) -> Option<i64> {
+        // A store writes in order, so the mark is there after this write.
+        store_rows(world, local_id, Vec::new()).await;
+        rows::read(&*world.replicas.options.stores[0], local_id).unwrap().number(LAST_COPY)
+    }
+
+    async fn mark_after_restart(world: &mut World, local_id: LocalId) -> Option<i64> {
+        world.restart().await;
+        world.replicas.set_strays_aside(&world.image, 0).await.unwrap();
+        stored_mark(world, local_id).await
+    }
 
     #[tokio::test]
-    async fn a_replica_that_is_set_aside_counts_as_a_last_copy_before_its_first_check() {
+    async fn a_replica_that_is_set_aside_counts_as_a_last_copy_until_its_topic_is_deleted() {
         let mut world = World::new(1);
+        world.follow(&[Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 }]).await;
         let partition = with_a_record(&mut world).await;
-        let local_id = partition.log().place().local_id;
-        let state = PartitionState::new([2].into_iter().collect(), [2].into_iter().collect()).unwrap();
-        let state = PartitionState { leader: NO_LEADER, leader_epoch: 1, partition_epoch: 1, ..state };
-        world.follow(&[Record::PartitionChanged { topic_id: partition.id().topic_id, partition: 0, state }]).await;
-        assert_eq!(world.replicas.stray_count(), 1);
+        let (id, local_id) = (partition.id(), partition.log().place().local_id);
+        world.follow(&[moved_away(id, NO_LEADER)]).await;
+        assert_eq!(world.replicas.remove_strays(&world.image, 0, i64::MAX).await, Ok(0));
+        assert_eq!(stored_mark(&world, local_id).await, Some(1));
 
-        // A store writes in order, so the mark is there after this write.
-        let store = &world.replicas.options.stores[0];
-        submit_and_wait(store, vec![Write::State { local_id, state: Vec::new() }]).await.unwrap();
-        assert_eq!(rows::read(&**store, local_id).unwrap().number(LAST_COPY), Some(1));
+        drop(partition);
+        world.miss(&[Record::TopicDeleted { id: id.topic_id }]);
+        assert_eq!(mark_after_restart(&mut world, local_id).await, Some(0));
     }
 
     #[tokio::test]
     async fn a_replica_that_has_moved_away_during_a_stop_counts_as_a_last_copy() {
-        let mut world = World::new(1);
-        let partition = with_a_record(&mut world).await;
-        let (id, local_id) = (partition.id(), partition.log().place().local_id);
-        drop(partition);
-        let state = PartitionState::new([2].into_iter().collect(), [2].into_iter().collect()).unwrap();
-        let state = PartitionState { leader_epoch: 1, partition_epoch: 1, ..state };
-        world.miss(&[Record::PartitionChanged { topic_id: id.topic_id, partition: 0, state }]);
-        world.restart().await;
-        world.replicas.set_strays_aside(&world.image, 0).await.unwrap();
+        for marks_of_older_version in [Vec::new(), vec![row(STRAY_SINCE, Some(0))]] {
+            let mut world = World::new(1);
+            let partition = with_a_record(&mut world).await;
+            let (id, local_id) = (partition.id(), partition.log().place().local_id);
+            drop(partition);
+            store_rows(&world, local_id, marks_of_older_version).await;
+            world.miss(&[moved_away(id, 2)]);
+            assert_eq!(mark_after_restart(&mut world, local_id).await, Some(1));
 
-        assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::Unchecked)]);
-        assert_eq!(rows::read(&*world.replicas.options.stores[0], local_id).unwrap().number(LAST_COPY), Some(1));
+            world.lose_metadata();
+            world.miss(&[Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 }]);
+            assert_eq!(mark_after_restart(&mut world, local_id).await, Some(1), "nobody has deleted its topic");
+        }
     }
 
     #[tokio::test]
@@ -128,9 +154,7 @@ mod tests {
         for doubt in [Doubt::LostObject, Doubt::DamagedLeader] {
             let mut world = World::new(1);
             let id = with_a_record(&mut world).await.id();
-            let state = PartitionState::new([2].into_iter().collect(), [2].into_iter().collect()).unwrap();
-            let state = PartitionState { leader_epoch: 1, partition_epoch: 1, ..state };
-            world.miss(&[Record::PartitionChanged { topic_id: id.topic_id, partition: 0, state }]);
+            world.miss(&[moved_away(id, 2)]);
             world.restart().await;
             world.replicas.set_strays_aside(&world.image, 0).await.unwrap();
 
