@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use super::content::{SchemaJson, Stored};
 use super::settings::{Config, Mode};
+use super::state::HiddenSchema;
 use super::subject;
 use crate::coordinator::records::CoordinatorRecord;
 
@@ -27,7 +28,7 @@ pub enum Key {
     /// Removes the soft-deleted versions of a scope.
     ClearSubject(Arc<str>),
     Context(Arc<str>),
-    /// Other registries ignore its value. Ottla keeps [`HighestIds`] there.
+    /// Other registries ignore its value. Ottla keeps a [`NoopValue`] there.
     Noop,
 }
 
@@ -106,12 +107,15 @@ pub fn is_from_karapace(value: &[u8]) -> bool {
         && place(r#""deleted":"#).is_some_and(|deleted| place(r#""schemaType":"#) > Some(deleted))
 }
 
-/// By context. After a hard deletion and compaction, no other record shows that these ids were used.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct HighestIds {
+pub struct NoopValue {
+    /// By context. After a hard deletion and compaction, no other record shows that these ids were used.
     #[serde(default)]
     pub highest_ids: BTreeMap<String, i32>,
+    /// 0.2.0 ignores them.
+    #[serde(default)]
+    pub hidden_schemas: Vec<HiddenSchema>,
 }
 
 pub fn stored_guid(value: &SchemaJson) -> Option<Uuid> {
@@ -156,8 +160,11 @@ pub fn context(prefix: &str) -> CoordinatorRecord {
     Key::Context(prefix.into()).with(&json!({ "tenant": "default", "context": subject::context_name(prefix) }))
 }
 
-pub fn highest_ids(by_context: &BTreeMap<&str, i32>) -> CoordinatorRecord {
-    Key::Noop.with(&json!({ "highestIds": by_context }))
+pub fn noop(highest_ids: &BTreeMap<&str, i32>, hidden_schemas: &[&HiddenSchema]) -> CoordinatorRecord {
+    Key::Noop.with(&match hidden_schemas {
+        [] => json!({ "highestIds": highest_ids }),
+        _ => json!({ "highestIds": highest_ids, "hiddenSchemas": hidden_schemas }),
+    })
 }
 
 fn with_scope(scope: &str, mut fields: Map<String, Value>) -> Value {

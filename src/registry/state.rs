@@ -1,10 +1,13 @@
 //! All subjects, schemas and settings at one offset of `_schemas`. A copy is cheap, so readers need no lock.
 
 mod apply;
+mod hidden;
 mod outdated;
 mod own_tombstones;
 mod races;
 mod references;
+
+pub use hidden::HiddenSchema;
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
@@ -89,8 +92,7 @@ pub struct State {
     id_counts: HashMap<Format, usize>,
     /// The number of records whose id another schema had.
     pub(super) id_conflicts: u64,
-    /// These ids, each with its context.
-    conflicting_ids: OrdSet<(Arc<str>, i32)>,
+    hidden: hidden::Hidden,
 }
 
 impl State {

@@ -60,7 +60,7 @@ impl Registry {
 
     fn append(&mut self, records: Vec<CoordinatorRecord>) {
         for record in records {
-            self.state.apply(&record.key, record.value.as_deref(), 0, 0).unwrap();
+            self.state.apply(&record.key, record.value.as_deref(), self.topic.len() as i64, 0).unwrap();
             self.topic.push(record);
         }
     }

@@ -72,7 +72,7 @@ impl Rules<'_> {
     /// The records of a hard deletion.
     pub(super) fn removal(self, versions: &[&Version]) -> Result<Vec<CoordinatorRecord>> {
         self.check_unreferenced(versions)?;
-        let ids = (!versions.is_empty()).then(|| record::highest_ids(&self.state.highest_ids()));
+        let ids = (!versions.is_empty()).then(|| self.state.noop_record());
         let keys = versions.iter().map(|version| Key::Schema(Arc::clone(&version.subject), version.number));
         let losers = if versions.is_empty() { Vec::new() } else { self.state.tombstones_of_losers() };
         Ok(ids.into_iter().chain(losers).chain(keys.flat_map(|key| self.state.tombstones(&key))).collect())

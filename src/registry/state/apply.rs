@@ -6,10 +6,10 @@ use std::error::Error;
 use std::sync::Arc;
 
 use super::races::Outcome;
-use super::{Context, Filter, Place, State, Version};
+use super::{Context, Filter, HiddenSchema, Place, State, Version};
 use crate::content::{Content, SchemaJson, Stored};
 use crate::message::Position;
-use crate::record::{self, DeleteSubjectValue, HighestIds, Key, ModeValue};
+use crate::record::{self, DeleteSubjectValue, Key, ModeValue, NoopValue};
 use crate::schema::{Origin, Schema};
 use crate::subject;
 
@@ -19,13 +19,14 @@ type Applied = Result<(), Box<dyn Error>>;
 impl State {
     /// The state with which the topic must be read again, if later records have shown that earlier ones may not count.
     pub fn for_second_reading(&self) -> Option<Self> {
-        self.races.is_outdated().then(|| self.rewound())
+        (self.races.is_outdated() || self.hidden.is_outdated).then(|| self.rewound())
     }
 
     /// The state for reading the topic from its start. The used ids stay.
     pub fn rewound(&self) -> Self {
         let position = Position { offset: 0, ..self.position };
-        let mut state = Self { position, races: self.races.rewound(), ..Self::default() };
+        let mut state =
+            Self { position, races: self.races.rewound(), hidden: self.hidden.rewound(), ..Self::default() };
         self.highest_ids().into_iter().for_each(|(context, id)| state.note_id(context, id));
         state
     }
@@ -64,7 +65,7 @@ impl State {
 
         match (key, value) {
             (Key::Schema(subject, number), Some(value)) => {
-                let applied = self.apply_schema((Arc::clone(&subject), number), key_bytes, value, timestamp_ms);
+                let applied = self.apply_schema((Arc::clone(&subject), number), key_bytes, value, offset, timestamp_ms);
                 if applied.is_err() {
                     self.note_skipped_id(&subject, value)?;
                 }
@@ -85,20 +86,16 @@ impl State {
             }
             (Key::ClearSubject(scope), Some(_)) => {
                 let deleted: Vec<_> = self.versions_in(&scope).filter(|version| version.is_deleted).cloned().collect();
-                for Version { subject, number, id, .. } in deleted {
-                    // Without this version's record, its id would stand for the schema that it hides.
-                    if !self.conflicting_ids.contains(&(subject::context(&subject).into(), id)) {
-                        self.note_outdated(&Key::Schema(Arc::clone(&subject), number));
-                    }
+                for Version { subject, number, .. } in deleted {
+                    self.note_outdated(&Key::Schema(Arc::clone(&subject), number));
                     self.remove(&subject, number);
                 }
             }
             (Key::Context(prefix), value) => self.context_mut(&prefix).has_record = value.is_some(),
             (Key::Noop, Some(value)) => {
-                from_slice::<HighestIds>(value)?
-                    .highest_ids
-                    .iter()
-                    .for_each(|(context, id)| self.note_id(context, *id));
+                let NoopValue { highest_ids, hidden_schemas } = from_slice(value)?;
+                highest_ids.iter().for_each(|(context, id)| self.note_id(context, *id));
+                hidden_schemas.into_iter().for_each(|schema| self.note_listed(schema, offset));
             }
             (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::Noop, None) => {}
         }
@@ -144,7 +141,14 @@ impl State {
         }
     }
 
-    fn apply_schema(&mut self, (subject, number): Place, key: &[u8], value: &[u8], timestamp_ms: i64) -> Applied {
+    fn apply_schema(
+        &mut self,
+        (subject, number): Place,
+        key: &[u8],
+        value: &[u8],
+        offset: i64,
+        timestamp_ms: i64,
+    ) -> Applied {
         let has_own_spelling = self.spellings.contains_key(&Key::Schema(Arc::clone(&subject), number));
         let is_rewritten = has_own_spelling || record::is_from_karapace(value);
         let value: SchemaJson = from_slice(value)?;
@@ -152,6 +156,12 @@ impl State {
             value.id.filter(|_| number > 0 && value.schema.is_some()).ok_or("it lacks an id, a version or a schema")?;
         let (is_deleted, guid) = (value.deleted.unwrap_or(false), record::stored_guid(&value));
         let content = value.into_content()?;
+
+        let as_hidden = HiddenSchema::new(subject::context(&subject), id, &content);
+        if self.hidden.is_listed_after(&as_hidden, offset) {
+            self.hidden.schemas.insert(as_hidden);
+            return Err(format!("another schema had the id {id} first").into());
+        }
         if self.races.has_won(key) {
             self.redefine(subject::context(&subject), id, &content, is_deleted);
             if !is_deleted {
@@ -163,6 +173,7 @@ impl State {
         let written = Stored::new(content, guid);
         let schema = self.resolve_id(subject::context(&subject), id, &written);
         if !is_same_text(&schema.content.text, &written.content.text) {
+            self.hidden.schemas.insert(as_hidden);
             return Err(format!("an earlier schema has the id {id}").into());
         }
         if self.version(&subject, number, Filter::All).is_some_and(|old| old.id != id) {
@@ -185,10 +196,7 @@ impl State {
         }
 
         let is_conflict = !is_same_text(&known.content.text, &written.content.text);
-        if is_conflict {
-            self.id_conflicts += 1;
-            self.conflicting_ids.insert((context.into(), id));
-        }
+        self.id_conflicts += u64::from(is_conflict);
         let first = self.used_ids.checksum(context, id);
         if first != Some(written.content.checksum()) || first == Some(known.content.checksum()) {
             return known;
@@ -198,7 +206,9 @@ impl State {
         for other in &others {
             self.remove(&other.subject, other.number);
         }
-        if !is_conflict {
+        if is_conflict {
+            self.hidden.schemas.insert(HiddenSchema::new(context, id, &known.content));
+        } else {
             others.into_iter().for_each(|other| self.insert(Version { schema: Arc::clone(written), ..other }));
         }
         Arc::clone(written)

@@ -3,7 +3,8 @@
 //! Compaction keeps the last record for the bytes of each key. That record is *outdated* if only another one keeps it
 //! from counting: a CLEAR_SUBJECT, or a record whose key has another spelling.
 //!
-//! A schema that is hidden because another one has its id is not outdated. Nobody has asked to delete it.
+//! A schema that is hidden because another one has its id is not outdated. Nobody has asked to delete it
+//! (`hidden.rs`).
 //!
 //! Redpanda's keys are left to `races.rs`. Compaction keeps all their records.
 
@@ -35,7 +36,8 @@ impl State {
         }
     }
 
-    /// Records that change nothing in this state, but make it outlast compaction. Empty if no record is outdated.
+    /// Records that change nothing in this state, but make it outlast compaction. Empty if no record is outdated, and
+    /// no schema hidden.
     pub fn corrections(&self) -> Vec<CoordinatorRecord> {
         let mut records = Vec::new();
         for (bytes, key) in &self.outdated {
@@ -51,8 +53,9 @@ impl State {
 
         // Tombstones first, because they may free an id.
         records.sort_by_key(|record| record.value.is_some());
-        if !records.is_empty() {
-            records.insert(0, record::highest_ids(&self.highest_ids()));
+        // Another writer may have replaced the last list of hidden schemas.
+        if !records.is_empty() || !self.hidden.schemas.is_empty() {
+            records.insert(0, self.noop_record());
         }
         records
     }

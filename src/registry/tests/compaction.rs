@@ -41,10 +41,17 @@ fn compacted(topic: &[CoordinatorRecord], end: usize, keeps_tombstones: bool) ->
 }
 
 fn replayed(topic: &[CoordinatorRecord], image: &MetadataImage) -> State {
-    let mut state = State::default();
-    state.used_ids = SchemaIds::of(image);
-    for (offset, record) in (0..).zip(topic) {
-        let _ = state.apply(&record.key, record.value.as_deref(), offset, 0);
+    let read = |mut state: State| {
+        state.used_ids = SchemaIds::of(image);
+        for (offset, record) in (0..).zip(topic) {
+            let _ = state.apply(&record.key, record.value.as_deref(), offset, 0);
+        }
+        state
+    };
+
+    let mut state = read(State::default());
+    while let Some(rewound) = state.for_second_reading() {
+        state = read(rewound);
     }
     state
 }
@@ -117,6 +124,53 @@ fn a_second_schema_with_an_id_stays_hidden_and_stays_in_the_topic() {
 #[test]
 fn a_cleared_version_goes_on_hiding_the_second_schema_with_its_id() {
     assert_lasts_after_a_change(&[version("a", 1, 1, "int", true), version("b", 1, 1, "long", false), clear("a")], "");
+}
+
+#[test]
+fn a_cleared_version_that_hides_a_schema_does_not_return() {
+    let topic = [version("a", 1, 1, "int", true), version("b", 1, 1, "long", false), clear("a"), tombstone(clear("a"))];
+    assert_lasts_after_a_change(&topic, "");
+}
+
+/// The id 1 had two schemas, and the first one is deleted permanently.
+fn after_deletion_of_first_schema() -> Registry {
+    let mut registry = migrated(&[version("a", 1, 1, "int", false), version("b", 1, 1, "long", false)]);
+    for permanent in [false, true] {
+        registry.change(&Change::DeleteSubject { subject: "a".into(), permanent }).unwrap();
+    }
+    registry
+}
+
+#[test]
+fn a_second_schema_does_not_inherit_the_id_of_a_deleted_one() {
+    let mut registry = after_deletion_of_first_schema();
+    assert_lasts(&registry, "");
+
+    // The next leader has never seen the first schema.
+    registry.topic = compacted(&registry.topic, registry.topic.len(), false);
+    registry.state = replayed(&registry.topic, &registry.image);
+    registry.register("c", json!({ "schema": r#""bytes""# })).unwrap();
+    for permanent in [false, true] {
+        registry.change(&Change::DeleteSubject { subject: "c".into(), permanent }).unwrap();
+    }
+    assert_lasts(&registry, "");
+
+    let first = version("a", 1, 1, "int", false);
+    assert_lasts_after_a_change(&[first.clone(), version("b", 1, 1, "long", false), tombstone(first)], "");
+}
+
+#[test]
+fn an_import_can_give_the_id_of_a_deleted_schema_to_the_hidden_one_or_to_another() {
+    for (subject, text) in [("b", "long"), ("c", "bytes")] {
+        let mut registry = after_deletion_of_first_schema();
+        registry.change(&Change::SetMode { scope: String::new(), mode: Some(Mode::Import), force: true }).unwrap();
+        registry.register(subject, json!({ "schema": json!(text).to_string(), "id": 1 })).unwrap();
+        let wanted = format!("{subject}/1 1={text}");
+        assert_lasts(&registry, &wanted);
+
+        change_nothing(&mut registry);
+        assert_lasts(&registry, &wanted);
+    }
 }
 
 #[test]
@@ -237,5 +291,30 @@ fn any_topic_without_id_conflicts_keeps_its_meaning_after_the_first_change() {
         let length = registry.topic.len();
         change_nothing(&mut registry);
         assert_eq!(registry.topic.len(), length + 1, "seed {seed}");
+    }
+}
+
+#[test]
+fn no_id_gets_another_schema_through_compaction_after_the_first_change() {
+    let served = |state: &State| state.by_id(1, "").map(|version| version.schema.content.text.clone());
+    for seed in 1..=300 {
+        let mut random = SeededRandomness::new(seed);
+        let mut topic = Vec::new();
+        for _ in 0..=random.below(12) {
+            let subject = ["a", "b", "c"][random.below(3)];
+            let record = version(subject, 1, 1, ["int", "long", "bytes"][random.below(3)], random.below(2) == 0);
+            topic.push(match random.below(6) {
+                0 => clear(subject),
+                1 => tombstone(record),
+                _ => record,
+            });
+        }
+        let mut registry = migrated(&topic);
+        change_nothing(&mut registry);
+
+        for end in 0..=registry.topic.len() {
+            let found = served(&replayed(&compacted(&registry.topic, end, false), &registry.image));
+            assert!(found.is_none() || found == served(&registry.state), "seed {seed}, up to {end}: {found:?}");
+        }
     }
 }
