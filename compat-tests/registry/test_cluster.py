@@ -95,7 +95,7 @@ def test_the_topic_grows_and_another_registry_is_found_on_any_node() -> None:
         until("it is compacted", lambda: "cleanup.policy=compact" in tool("topics", "--describe", "--topic", "_schemas", node=node))
 
 
-def test_a_silent_coordinator_stops_changes_only_after_foreign_records() -> None:
+def test_a_silent_or_missing_coordinator_stops_changes_only_after_foreign_records() -> None:
     with Cluster(voters=1, outside=2, settings=SETTINGS | PATIENT | {"offsets.topic.replication.factor": "1"}) as cluster:
         node = cluster.nodes[1]
         tool("topics", "--create", "--topic", "_schemas", "--replica-assignment", "1", node=node)
@@ -117,6 +117,13 @@ def test_a_silent_coordinator_stops_changes_only_after_foreign_records() -> None
             pause(coordinator)
             assert registry.refuses("c", '"bytes"') == 50003
             resume(coordinator)
+
+            assert coordinator.stop() == 0
+            until("the group has no coordinator", lambda: "Leader: none" in tool("topics", "--describe", node=node))
+            assert registry.refuses("c", '"bytes"') == 50003
+            coordinator.start()
+            until("the group is found", lambda: registry.refuses("c", '"bytes"') == 42205)
+        until("it writes again", lambda: registry.ask("POST", "/subjects/c/versions", {"schema": '"bytes"'})[0] == 200)
 
 
 def test_all_nodes_agree_after_an_unclean_election() -> None:

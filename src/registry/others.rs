@@ -11,8 +11,9 @@ use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use super::SchemaRegistry;
-use super::error::{RegistryError, Result};
+use super::error::{RegistryError, Result, code};
 use super::message::{Position, Question, unanswered};
+use crate::cluster::metadata::record::NO_LEADER;
 use crate::types::BrokerId;
 use crate::types::topic_name::GROUP_METADATA_TOPIC;
 
@@ -63,7 +64,7 @@ impl SchemaRegistry {
     async fn other_registry(&self) -> Result<Option<String>> {
         let image = self.brokers.cluster.image();
         let partitions = image.topic(GROUP_METADATA_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
-        let coordinators: BTreeSet<BrokerId> = partitions.map(|state| state.leader).filter(|id| *id >= 0).collect();
+        let coordinators: BTreeSet<BrokerId> = partitions.map(|state| state.leader).collect();
         let mut result = Ok(None);
         for answer in join_all(coordinators.into_iter().map(|broker| self.other_registry_at(broker))).await {
             match answer {
@@ -76,6 +77,13 @@ impl SchemaRegistry {
     }
 
     async fn other_registry_at(&self, broker: BrokerId) -> Result<Option<String>> {
+        // A registry can go on writing while its group has no coordinator.
+        if broker == NO_LEADER {
+            let message = "The registry cannot tell whether another one runs on this cluster, because a partition of \
+                __consumer_offsets has no leader. Start its brokers. If they are gone for good, reassign it and run an \
+                unclean election, which loses its groups' offsets";
+            return Err(RegistryError::new(code::FORWARDING, message));
+        }
         if broker == self.brokers.own_id {
             return self.other_registry_here().await;
         }
