@@ -5,12 +5,13 @@
 //!
 //! The stand-in for a commit marker may have another offset than the real one. So a truncation can fall between the two.
 //! It then keeps a stand-in although the transaction is open again, or removes it although the transaction stays committed.
+//! It may also have the offset of another producer's marker, and so be in the way when that one needs a stand-in.
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::partition_log::Unheard;
 use super::patch::{PATCH_RUNS, Patch};
@@ -60,7 +61,7 @@ async fn repair(log: &PartitionLog, listed: &HashSet<i64>) -> Result<usize, LogE
             damaged.push(patch.offsets);
         }
     }
-    let (markers, mut replaced) = (commits.lost_markers(), 0);
+    let (markers, mut replaced) = (commits.lost_markers().producers, 0);
     for offsets in damaged {
         let mut at = offsets.start;
         while at < offsets.end {
@@ -140,12 +141,13 @@ pub async fn remove_false_commits(log: &PartitionLog, from_offset: i64) -> Resul
     Ok(true)
 }
 
-/// Whether a marker may have been lost from this offset on.
+/// Whether a marker may have been lost from this offset on. The offset of a stand-in counts as free.
 pub async fn has_free_offsets(log: &PartitionLog, from_offset: i64) -> Result<bool, LogError> {
     let (mut at, end_offset) = (from_offset.max(log.start_offset()), log.end_offset());
     while at < end_offset {
         let patch = log.begin_patch(at..end_offset, PATCH_RUNS).await?;
-        if patch.damage.is_none() && !patch.free_offsets(at..end_offset).is_empty() {
+        let has_room = !patch.free_offsets(at..end_offset).is_empty() || patch.commit_stand_ins().next().is_some();
+        if patch.damage.is_none() && has_room {
             return Ok(true);
         }
         at = patch.offsets.end;
@@ -157,22 +159,17 @@ pub async fn has_free_offsets(log: &PartitionLog, from_offset: i64) -> Result<bo
 /// `mended_from` on. `evicted`: the producers whose committed transaction begins below the local start, and ends above it.
 /// Returns false if the log has changed meanwhile.
 pub async fn restore_commit_markers(log: &PartitionLog, mended_from: i64, evicted: &[i64]) -> Result<bool, LogError> {
-    // In this order, because appends may go on.
     let truncations = log.truncations();
-    let end_offset = log.end_offset();
-    let mut commits = Commits::of(log, end_offset)?;
-    commits.unended.extend(evicted.iter().map(|producer_id| (*producer_id, log.start_offset())));
-
-    let mut at = log.start_offset();
-    while at < end_offset {
-        let patch = log.begin_patch(at..end_offset, PATCH_RUNS).await?;
-        // A repair or a later mending deals with runs that are still damaged.
-        let free = if patch.damage.is_none() { patch.free_offsets(mended_from..end_offset) } else { Vec::new() };
-        commits.follow(&patch, &free);
-        at = patch.offsets.end;
+    let mut markers = find_lost_markers(log, mended_from, evicted, StandIns::Stay).await?;
+    // Only if that helps, because a stand-in may end records that are still damaged, and so look needless.
+    if !markers.without_room.is_empty() {
+        let moved = find_lost_markers(log, mended_from, evicted, StandIns::Move).await?;
+        if moved.without_room.len() < markers.without_room.len() {
+            markers = moved;
+        }
     }
 
-    for (offset, producer_id) in commits.lost_markers() {
+    for (offset, producer_id) in markers.producers {
         let mut patch = log.begin_patch(offset..offset + 1, 1).await?;
         // A truncation may have removed the marker. Then the transaction is open again, and the leader may abort it.
         log.check_untruncated(truncations)?;
@@ -181,7 +178,56 @@ pub async fn restore_commit_markers(log: &PartitionLog, mended_from: i64, evicte
             return Ok(false);
         }
     }
+
+    if !markers.without_room.is_empty() {
+        warn!(partition = %log.id(), producer_ids = ?markers.without_room, "committed transactions have no readable marker here, and no offset is free for one. Unless another replica brings the markers, a copy of this log takes these transactions for open or aborted");
+    }
     Ok(true)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StandIns {
+    Stay,
+    /// Their offsets are given out again.
+    Move,
+}
+
+#[derive(Default)]
+struct LostMarkers {
+    /// By the offset of the stand-in.
+    producers: BTreeMap<i64, i64>,
+    /// The producers for which no offset is left.
+    without_room: Vec<i64>,
+}
+
+/// Changes nothing.
+async fn find_lost_markers(
+    log: &PartitionLog,
+    mended_from: i64,
+    evicted: &[i64],
+    stand_ins: StandIns,
+) -> Result<LostMarkers, LogError> {
+    // In this order, because appends may go on.
+    let end_offset = log.end_offset();
+    let mut commits = Commits::of(log, end_offset)?;
+    commits.unended.extend(evicted.iter().map(|producer_id| (*producer_id, log.start_offset())));
+
+    let mut at = log.start_offset();
+    while at < end_offset {
+        let mut patch = log.begin_patch(at..end_offset, PATCH_RUNS).await?;
+        // A repair or a later mending deals with runs that are still damaged.
+        let usable = if patch.damage.is_none() { mended_from..end_offset } else { 0..0 };
+        if stand_ins == StandIns::Move {
+            let offsets = patch.commit_stand_ins().map(|(offset, _)| offset).filter(|offset| usable.contains(offset));
+            for offset in Vec::from_iter(offsets) {
+                patch.remove_stand_in(log, offset)?;
+            }
+        }
+
+        commits.follow(&patch, &patch.free_offsets(usable));
+        at = patch.offsets.end;
+    }
+    Ok(commits.lost_markers())
 }
 
 /// Finds committed transactions whose marker is lost. No row says where it was. A follower would take their records for a
@@ -255,20 +301,20 @@ impl Commits {
         all.get(all.partition_point(|offsets| offsets.end <= offset)).map_or(i64::MAX, |offsets| offsets.start)
     }
 
-    /// Offsets for the markers, and their producers. Each marker had one of the lost offsets, so there is one for each
-    /// if those with the least room choose first.
-    fn lost_markers(mut self) -> BTreeMap<i64, i64> {
+    /// Each marker had one of the lost offsets, so there is one for each if those with the least room choose first.
+    fn lost_markers(mut self) -> LostMarkers {
         for (producer_id, from) in std::mem::take(&mut self.unended) {
             self.wanted.push((producer_id, from..self.next_uncommitted(producer_id, from)));
         }
         self.wanted.sort_unstable_by_key(|(_, among)| (among.end, among.start));
         let marker_of = |offsets: &Range<i64>| offsets.end - 1;
         let aborts: HashSet<i64> = self.uncommitted.values().flatten().map(marker_of).collect();
-        let mut markers = BTreeMap::new();
+        let mut markers = LostMarkers::default();
         for (producer_id, among) in self.wanted {
             let mut offsets = self.lost.iter().flat_map(|lost| lost.start.max(among.start)..lost.end.min(among.end));
-            if let Some(free) = offsets.find(|offset| !aborts.contains(offset) && !markers.contains_key(offset)) {
-                markers.insert(free, producer_id);
+            match offsets.find(|offset| !aborts.contains(offset) && !markers.producers.contains_key(offset)) {
+                Some(free) => _ = markers.producers.insert(free, producer_id),
+                None => markers.without_room.push(producer_id),
             }
         }
         markers

@@ -6,7 +6,9 @@ use std::collections::{BTreeSet, HashSet};
 use super::transactions::{copy, end, produce};
 use super::*;
 use crate::log::patch::{PATCH_RUNS, Source};
-use crate::log::repair::{has_stand_ins_around, remove_damaged, remove_false_commits, restore_commit_markers};
+use crate::log::repair::{
+    has_free_offsets, has_stand_ins_around, remove_damaged, remove_false_commits, restore_commit_markers,
+};
 use crate::log::transactions::removed;
 use crate::protocol::batch_builder::retain;
 use crate::protocol::end_marker::EndMarker;
@@ -348,6 +350,52 @@ async fn real_batches_take_the_place_of_stand_ins() {
     let damaged = repaired(damaged).await;
     assert!(mend(&damaged.log, &source.log).await);
     assert_eq!(all_batches(&damaged.log).await, all_batches(&source.log).await);
+}
+
+/// The commit markers have the offsets 4 and 6, in another order than their transactions began. Then one is aborted.
+fn with_crossed_markers() -> Fixture {
+    let fixture = fixture();
+    let log = &fixture.log;
+    assert_eq!((produce(log, 7, 0, 0), produce(log, 8, 0, 0), end(log, 8, 1, true)), (0, 2, 4));
+    append_plain(log);
+    assert_eq!(end(log, 7, 1, true), 6);
+    produce(log, 7, 1, 0);
+    end(log, 7, 2, false);
+    fixture
+}
+
+#[tokio::test]
+async fn transactions_keep_their_markers_whichever_batches_two_repairs_remove() {
+    let subset = |chosen: u32| -> BTreeSet<i64> {
+        (0..).zip([2, 4, 5, 6]).filter(|(bit, _)| chosen >> bit & 1 == 1).map(|(_, offset)| offset).collect()
+    };
+    let without = async |lost: &BTreeSet<i64>| {
+        let damaged = with_crossed_markers();
+        lost.iter().for_each(|base_offset| damaged.store.break_run(*base_offset));
+        repaired(damaged).await.log
+    };
+
+    for lost_there in (1..16).map(subset) {
+        let source = without(&lost_there).await;
+        for lost_here in (1..16).map(subset) {
+            let mended = without(&lost_here).await;
+            mend(&mended, &source).await;
+            if has_free_offsets(&mended, 0).await.expect("read") {
+                assert_eq!(restore_commit_markers(&mended, 0, &[]).await, Ok(true));
+            }
+
+            // A new follower knows only what the batches say.
+            let follower = fixture();
+            copy(&mended, &follower.log).await;
+            let case = format!("without {lost_here:?} here and {lost_there:?} there");
+            assert_eq!(
+                visible(&follower.log).await,
+                &BTreeSet::from([0, 2, 5]) - &(&lost_here & &lost_there),
+                "{case}"
+            );
+            assert_eq!(follower.log.last_stable_offset(10), Ok(10), "{case}");
+        }
+    }
 }
 
 #[tokio::test]

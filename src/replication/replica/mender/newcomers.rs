@@ -144,9 +144,10 @@ impl Attempt<'_> {
                 continue;
             }
 
-            // Only if needed, because readers wait for it, and a follower falls behind.
+            // Only if needed, because readers wait for it, and a follower falls behind. The offset of the lost marker may
+            // be in an earlier hole.
             if patch.may_lack_commits(&before) {
-                self.note_missing_markers(offsets.clone()).await?;
+                self.note_missing_markers(given_up.offsets.start.max(log.start_offset())..offsets.end).await?;
             }
             if !patch.apply(log).await? {
                 return Ok(false);
