@@ -512,12 +512,13 @@ fn left_of_batch(offsets: &[i64]) -> Bytes {
 
 #[tokio::test]
 async fn only_a_whole_leader_takes_values_away_in_a_refill() {
-    let cases: [(Source, bool, &[i64], &[i64]); 5] = [
+    let cases: [(Source, bool, &[i64], &[i64]); 6] = [
         (Source::Leader, false, &[1], &[1]),
         (Source::Leader, true, &[1], &[0, 1, 3]),
         (Source::Leader, true, &[3], &[0, 3]),
         (Source::Follower, false, &[1, 2], &[0, 1, 2, 3]),
         (Source::Follower, true, &[1], &[0, 1, 3]),
+        (Source::Uncompared, false, &[0, 1, 2], &[0, 1, 2, 3]),
     ];
     for (source, is_partial, offered, expected) in cases {
         let own = fixture();
