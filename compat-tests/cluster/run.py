@@ -13,6 +13,7 @@ import pathlib
 import signal
 import sys
 
+import mixed_quorum
 import mixed_versions
 import releases
 import runner
@@ -40,7 +41,8 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     words = sys.argv[1:] or [""]
     tests = {name: test for name, test in all_tests().items() if any(word in name for word in words)}
-    if any(test.__module__ in (upgrade.__name__, status_pages.__name__, mixed_versions.__name__) for test in tests.values()):
+    with_releases = [module.__name__ for module in (upgrade, status_pages, mixed_versions, mixed_quorum)]
+    if any(test.__module__ in with_releases for test in tests.values()):
         releases.prepare()
     is_long = os.environ.get("OTTLA_TEST_LONG") or os.environ.get("OTTLA_TEST_SECONDS")
     return runner.report(runner.run(tests, JobLimit.from_environment(), math.inf if is_long else LIMIT_S))

@@ -121,7 +121,7 @@ impl<S: QuorumStorage> QuorumStorage for Prefix<S> {
 
 #[cfg(test)]
 mod tests {
-    use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership};
+    use openraft::{BasicNode, EntryPayload, Membership};
     use std::collections::BTreeMap;
     use std::sync::Arc;
     use uuid::Uuid;
@@ -129,6 +129,7 @@ mod tests {
     use super::*;
     use crate::cluster::metadata::format::{FIRST_VERSION, encode};
     use crate::cluster::metadata::record::{Command, Record};
+    use crate::cluster::quorum::raft::LeaderId;
     use crate::cluster::quorum::storage::DiskQuorumStore;
     use crate::cluster::{ConfigResource, MetadataImage};
     use crate::types::BrokerId;
@@ -161,14 +162,14 @@ mod tests {
         has_crashed: bool,
     ) -> Kept {
         let member = |id| MemberId::new(id, Uuid::from_u128(7));
-        let log_id = |leader, index| LogId::new(CommittedLeaderId::new(index, member(leader)), index);
+        let log_id = |leader, index| LogId::new(LeaderId { term: index, node_id: member(leader) }, index);
         let append = |log_id: LogId, payload| QuorumWrite::Append {
             index: log_id.index,
             entry: encode(&Entry { log_id, payload }).unwrap(),
         };
 
         let voters: BTreeMap<_, _> = (1..=voter_count).map(|id| (member(id), BasicNode::default())).collect();
-        let membership = Membership::new(vec![voters.keys().copied().collect()], voters);
+        let membership = Membership::from(voters);
         let mut writes = vec![
             append(log_id(THIS_NODE, 0), EntryPayload::Membership(membership)),
             QuorumWrite::Slot(QuorumSlot::Committed, encode(&Some(log_id(THIS_NODE, committed_count))).unwrap()),

@@ -258,7 +258,10 @@ impl Comparison {
         answers: &BTreeMap<BrokerId, Answer>,
         failures: &BTreeMap<BrokerId, String>,
     ) -> Result<Outcome, String> {
-        let own = self.own();
+        let mut own = self.own();
+        if answers.values().any(|other| other.is_voter() && other.last.is_some()) {
+            own.last = self.backup.comparable_last();
+        }
         let all = || answers.values().chain([&own]);
         let next_term = all().map(|answer| answer.term).max().unwrap_or(0) + 1;
         if let Some(leader) = answers.values().filter(|answer| answer.leads).max_by_key(|answer| answer.term) {
@@ -303,7 +306,7 @@ impl Comparison {
         let voters = &longest.unwrap_or(&own).voters;
         let may_have_forgotten = 2 * voters.keys().filter(has_kept_log).count() < voters.len();
         let term = next_term.max(floor.leader_id.term + if may_have_forgotten { RESTORE_TERM_JUMP } else { TERM_JUMP });
-        let membership = are_too_few.then(|| Membership::new(vec![present.keys().copied().collect()], present));
+        let membership = are_too_few.then(|| Membership::from(present));
         Ok(Outcome { floor: Some(floor), term, membership, has_leader: false })
     }
 
@@ -342,10 +345,10 @@ impl Comparison {
         let present = answers.values().filter(is_member).chain([&own]);
         let nodes: BTreeMap<MemberId, BasicNode> =
             present.map(|answer| (answer.member, BasicNode::new(&answer.address))).collect();
-        let membership = Some(Membership::new(vec![[own.member].into()], nodes));
+        let membership = Membership::new(vec![[own.member].into()], nodes).map_err(|error| error.to_string())?;
 
         let term = next_term.max(last.leader_id.term + RESTORE_TERM_JUMP);
-        Ok(Outcome { floor: Some(last), term, membership, has_leader: false })
+        Ok(Outcome { floor: Some(last), term, membership: Some(membership), has_leader: false })
     }
 
     fn check_complete(
@@ -404,7 +407,7 @@ impl Comparison {
         match request {
             // So nobody counts on its vote.
             Request::Canvass if to.is_none() => {
-                Response::Canvass(Standing { misses_leader: false, last_log_id: self.backup.last })
+                Response::Canvass(Standing { misses_leader: false, last_log_id: self.backup.comparable_last() })
             }
             Request::Meet(other) => {
                 self.met(&other);

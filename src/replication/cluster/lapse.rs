@@ -25,13 +25,7 @@ impl Cluster {
         }
 
         let time_ms = self.clocks.agreed_time_ms().await?;
-        match self.part() {
-            Part::Voter(voter) if self.leader() == Some(self.node_id) => {
-                let offset = timeout(PATIENCE, voter.offset_after_heartbeat()).await.ok()??;
-                timeout(PATIENCE, self.wait_published(offset)).await.ok().map(|()| time_ms)
-            }
-            _ => self.is_up_to_date().await.then_some(time_ms),
-        }
+        self.is_up_to_date().await.then_some(time_ms)
     }
 
     pub fn is_only_voter(&self) -> bool {

@@ -515,7 +515,8 @@ impl Cluster {
     /// after the other, on the quorum's leader only. `decide` must not block: it holds up all others.
     ///
     /// # Errors
-    /// [`ClusterError::NotLeader`] and [`ClusterError::Superseded`] say that nothing happened; after [`ClusterError::TimedOut`] the change may still come.
+    /// [`ClusterError::Superseded`] says that nothing happened. After [`ClusterError::TimedOut`] the change may still come.
+    /// So it may after [`ClusterError::NotLeader`], if this node was deposed meanwhile: the next leader knows.
     pub async fn propose<T: Send + 'static>(
         &self,
         decide: impl FnOnce(&MetadataImage) -> Decision<T> + Send + 'static,

@@ -4,9 +4,9 @@ mod broker_requests;
 mod confirmation;
 
 use bytes::Bytes;
-use openraft::error::{InitializeError, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteResponse};
-use openraft::{BasicNode, SnapshotPolicy};
+use openraft::errors::{InitializeError, RaftError};
+use openraft::raft::{AppendEntriesRequest, VoteResponse};
+use openraft::{BasicNode, SnapshotPolicy, StepDownPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,11 +41,13 @@ use super::quorum::quorum_id;
 use super::quorum::raft::log_store::LogStore;
 use super::quorum::raft::message::{self, Message, Refusal, Request, Response};
 use super::quorum::raft::network::Network;
+use super::quorum::raft::rpc::{Appended, Failure};
 use super::quorum::raft::snapshot::Snapshots;
 use super::quorum::raft::state_machine::StateMachine;
-use super::quorum::raft::{MemberId, QuorumTypes, Raft};
+use super::quorum::raft::transfer::SnapshotReceiver;
+use super::quorum::raft::{MemberId, QuorumTypes, Raft, WatchReceiver, lease};
 use super::quorum::restored;
-use super::quorum::rollback::{self, Rollback};
+use super::quorum::rollback::Rollback;
 use super::quorum::status::QuorumStatus;
 use super::quorum::unproven;
 use super::quorum::versions;
@@ -65,17 +67,10 @@ const SINGLE_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the last tasks may take to let go of the store when the handle is closed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Raft's heartbeat interval. openraft checks its clock every 1.5 intervals and then sends heartbeats. After a heartbeat, a voter refuses to vote for others for
-/// one interval plus 2 ms. [`super::quorum::elect`] decides when a leader is lost.
-const HEARTBEAT_MS: u64 = 66;
+/// Raft's heartbeat interval. [`super::quorum::elect`] decides when a leader is lost.
+const HEARTBEAT_MS: u64 = 100;
 /// A quorum of one sends no heartbeats.
-const HEARTBEAT_ALONE_MS: u64 = 200;
-
-/// The size of a piece in which snapshots travel.
-const SNAPSHOT_CHUNK_BYTES: u64 = 512 * 1024;
-
-/// A leader whom no majority has answered for this long may have a successor.
-const QUORUM_ANSWER_MS: u64 = 1000;
+const HEARTBEAT_ALONE_MS: u64 = 300;
 
 /// A log entry is sent to members that are at most this many entries behind; others get the snapshot.
 const ENTRIES_KEPT_BEHIND_SNAPSHOT: u64 = 1024;
@@ -128,6 +123,7 @@ pub struct Voter {
     publisher: Arc<Publisher>,
     feed: Arc<Feed>,
     image_bytes: ImageBytes,
+    incoming_snapshot: SnapshotReceiver,
     inheritance: Option<Arc<Inheritance>>,
     /// Closed once Raft's last task has let go of the store.
     store_closed: watch::Receiver<()>,
@@ -161,11 +157,9 @@ impl Voter {
         let (member, floor, resumed_at) = (network.member, restored::floor(&*store)?, restored::resumed_at(&*store)?);
         let forgotten_after = restored::forgotten_after(&*store)?;
         network.contacts.unproven.begin(&*store, start.may_be_snapshot)?;
-        rollback::give_up_leadership(&*store, member)?;
         let (feed, snapshots) = (Arc::new(Feed::default()), Snapshots::new(store.clone()));
         let machine = StateMachine::open(snapshots.clone(), publisher.clone(), feed.clone());
         let was_second = is_alone && was_second(&*store).map_err(|error| failed(&error))?;
-        let catch_up = CatchUp::new(store.last_entry().map_err(|error| failed(&error))?.map_or(0, |(index, _)| index));
         let log = LogStore::open(store.clone(), snapshots.saved()).map_err(|error| failed(&error))?;
         let cluster_id = network.cluster_id.clone();
         let heartbeat_ms = if is_alone { HEARTBEAT_ALONE_MS } else { HEARTBEAT_MS };
@@ -266,13 +260,14 @@ impl Voter {
             publisher,
             feed,
             image_bytes,
+            incoming_snapshot: SnapshotReceiver::default(),
             inheritance,
             store_closed,
             proposals,
             clock,
             members,
             majority,
-            catch_up,
+            catch_up: CatchUp::default(),
             formation,
             was_second,
             elsewhere,
@@ -317,7 +312,7 @@ impl Voter {
             .map_err(|error| ClusterError::Start(error.to_string()))
     }
 
-    /// A quorum of one waits for nobody: it elects itself at once, where it is not the leader since its last run.
+    /// A quorum of one waits for nobody: it elects itself at once.
     pub async fn lead_alone(&self) -> Result<(), ClusterError> {
         self.raft
             .wait(Some(SINGLE_LEADER_TIMEOUT))
@@ -355,7 +350,7 @@ impl Voter {
     pub async fn has_caught_up(&self) {
         let (floor, mut metrics) = (self.proposals.watch.floor(), self.raft.data_metrics());
         loop {
-            let waited = timeout(CATCH_UP_NOTICE, metrics.wait_for(|now| now.last_applied >= floor)).await;
+            let waited = timeout(CATCH_UP_NOTICE, metrics.wait_until(|now| now.last_applied >= floor)).await;
             match waited.map(|applied| applied.is_ok()) {
                 Ok(true) => return,
                 Ok(false) => break,
@@ -389,9 +384,9 @@ impl Voter {
     pub fn leader(&self) -> Option<(BrokerId, String)> {
         // Raft lets a leader go on whom no majority answers, or who has no vote. The others may have elected another one, and brokers that reach only this node would
         // never hear of it (KAFKA-15489).
-        let is_followed = self.is_followed();
+        let is_followed = self.has_quorum();
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let is_voter = |member: &MemberId| now.membership_config.voter_ids().any(|voter| voter == *member);
         let leads = |leader: &MemberId| *leader != self.network.member || (is_followed && is_voter(leader));
         let leader = now.current_leader.filter(leads)?;
@@ -402,24 +397,12 @@ impl Voter {
     /// Whether this node is the only voter. Then it has applied all that anybody has.
     fn leads_alone(&self) -> bool {
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         now.current_leader == Some(self.network.member) && now.membership_config.voter_ids().eq([self.network.member])
     }
 
-    /// Whether this node leads the quorum, and no other one can lead it by now.
-    pub fn is_followed(&self) -> bool {
-        self.leads_alone() || self.has_quorum()
-    }
-
     pub fn is_caught_up(&self) -> bool {
-        self.catch_up.is_done(&self.raft, || self.is_followed())
-    }
-
-    pub fn has_quorum(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let now = metrics.borrow();
-        now.current_leader == Some(self.network.member)
-            && now.millis_since_quorum_ack.is_some_and(|ms| ms < QUORUM_ANSWER_MS)
+        self.catch_up.is_done(&self.raft, || self.has_quorum())
     }
 
     /// Whether Raft has this node lead, although the voters that are needed for a majority do not answer.
@@ -428,13 +411,13 @@ impl Voter {
     }
 
     pub fn health(&self) -> Result<(), String> {
-        self.raft.metrics().borrow().running_state.clone().map_err(|error| error.to_string())
+        self.raft.metrics().borrow_watched().running_state.clone().map_err(|error| error.to_string())
     }
 
     pub fn status(&self) -> QuorumStatus {
         let Network { member, contacts, .. } = &self.network;
         let now_ms = self.clock.wall_ms();
-        let mut status = QuorumStatus::new(&self.raft.metrics().borrow(), *member, now_ms, contacts);
+        let mut status = QuorumStatus::new(&self.raft.metrics().borrow_watched(), *member, now_ms, contacts);
         if status.leader_id == member.node_id {
             status.add_followers(contacts.followers(now_ms - FOLLOWER_KEPT_MS), self.image().offset());
         }
@@ -576,12 +559,12 @@ impl Voter {
                 self.formation.send_replace(Formation::Refused(super::forks::left_behind()));
                 Response::Refused(Refusal::OtherMember { member: *member })
             }
-            Request::InstallSnapshot(request) if restored::hides_restore(&self.raft, &request.meta) => {
+            Request::InstallSnapshot(request) if restored::hides_restore(&self.raft, &request.snapshot) => {
                 self.formation.send_replace(Formation::Refused(restored::MISSED_RESTORE.to_owned()));
                 Response::Refused(Refusal::OtherMember { member: *member })
             }
             Request::Vote(request) if request.last_log_id < watch.floor() => {
-                let vote = self.raft.server_metrics().borrow().vote;
+                let vote = self.raft.server_metrics().borrow_watched().vote;
                 Response::Vote(Ok(VoteResponse::new(vote, watch.floor(), false)))
             }
             Request::Append(request) => {
@@ -590,14 +573,14 @@ impl Voter {
             }
             Request::Vote(request) => {
                 let is_unproven = contacts.unproven.is_own_disk() && reads >= unproven::SINCE;
-                match self.raft.vote(request).await {
+                match lease::vote(&self.raft, request).await {
                     Ok(vote) if vote.vote_granted && is_unproven => Response::UnprovenVote(vote),
-                    answer => Response::Vote(answer),
+                    answer => Response::Vote(answer.map_err(|_| Failure::STOPPED)),
                 }
             }
             Request::InstallSnapshot(request) => {
                 contacts.heard_leader(from);
-                Response::InstallSnapshot(self.raft.install_snapshot(request).await)
+                Response::InstallSnapshot(self.incoming_snapshot.receive(&self.raft, request).await)
             }
             Request::Canvass => Response::Canvass(watch.standing_towards(from)),
             Request::Meet(other) => {
@@ -633,15 +616,14 @@ impl Voter {
 
     async fn append(&self, request: AppendEntriesRequest<QuorumTypes>) -> Response {
         let committed = catch_up::commit_index(&request);
-        let log_id = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        let promise = Promise { vote: request.vote.leader_id, log_id };
+        let promise = Promise { vote: request.vote.leader_id, log_id: request.last_log_id() };
 
-        let answer = self.raft.append_entries(request).await;
-        if matches!(answer, Ok(AppendEntriesResponse::Success)) {
+        let answer = self.raft.append_entries(request).await.map(Appended::from).map_err(|_| Failure::STOPPED);
+        if answer == Ok(Appended::All) {
             self.contacts().witness.appended(promise);
         }
         if let Some(index) = committed
-            && !matches!(answer, Err(_) | Ok(AppendEntriesResponse::HigherVote(_)))
+            && !matches!(answer, Err(_) | Ok(Appended::HigherVote(_)))
         {
             self.catch_up.leader_has_committed(index);
         }
@@ -665,7 +647,7 @@ impl Voter {
                 }
             }
         };
-        let term = self.raft.server_metrics().borrow().vote.leader_id.term;
+        let term = self.raft.server_metrics().borrow_watched().vote.leader_id.term;
         let hears_leader = !self.proposals.watch.standing().misses_leader;
         Pulled {
             leader: self.leader().filter(|_| hears_leader).map(|(leader, _)| leader),
@@ -679,7 +661,7 @@ impl Voter {
 /// The quorum's voters and their addresses.
 fn addresses(raft: &Raft, network: &Network) -> BTreeMap<BrokerId, String> {
     let metrics = raft.server_metrics();
-    let now = metrics.borrow();
+    let now = metrics.borrow_watched();
     let membership = now.membership_config.membership();
     let address = |voter: MemberId| {
         let logged = membership.get_node(&voter).map_or("", |node| &node.addr);
@@ -722,15 +704,15 @@ fn config(
     let config = openraft::Config {
         cluster_name: cluster_id.to_owned(),
         heartbeat_interval: heartbeat_ms,
-        // Not how long elections take: see `raft::patience`.
-        election_timeout_min: heartbeat_ms + 1,
-        election_timeout_max: heartbeat_ms + 2,
+        // They only set the lease: `quorum::elect` starts all elections.
+        election_timeout_min: lease::ENDLESS_MS - 1,
+        election_timeout_max: lease::ENDLESS_MS,
         enable_elect: false,
-        install_snapshot_timeout: 10_000,
-        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
+        enable_leader_restore: Some(false),
+        // Nodes of 0.2.0 do not know a transfer of leadership. See `Members::resign`.
+        removed_leader_step_down: StepDownPolicy::Never,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),
         max_in_snapshot_log_to_keep: ENTRIES_KEPT_BEHIND_SNAPSHOT.min(snapshot_entries),
-        replication_lag_threshold: snapshot_entries.saturating_add(ENTRIES_KEPT_BEHIND_SNAPSHOT),
         ..openraft::Config::default()
     };
     config.validate().map(Arc::new)

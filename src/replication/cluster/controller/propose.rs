@@ -4,6 +4,8 @@
 //! in the same entry. Nothing is answered before the entry that its answer rests on is applied.
 
 use futures_util::future::{BoxFuture, FutureExt};
+use openraft::errors::ClientWriteError::{ForwardToLeader, LogEntryDiscarded};
+use openraft::errors::RaftError;
 use parking_lot::Mutex;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -26,7 +28,7 @@ use crate::cluster::quorum::elect::LeaderWatch;
 use crate::cluster::quorum::feed::weight;
 use crate::cluster::quorum::inheritance::{self, Inheritance};
 use crate::cluster::quorum::majority::Majority;
-use crate::cluster::quorum::raft::{Applied, MemberId, Raft};
+use crate::cluster::quorum::raft::{Applied, MemberId, Raft, WatchReceiver};
 use crate::cluster::quorum::storage::QuorumStorage;
 use crate::cluster::quorum::unproven::ClockWatch;
 use crate::cluster::quorum::{restored, versions};
@@ -275,13 +277,14 @@ impl Proposer {
         if leader != Some(self.member) {
             return Err(not_leader(leader));
         }
-        if !self.raft.server_metrics().borrow().membership_config.voter_ids().any(|voter| voter == self.member) {
+        if !self.raft.server_metrics().borrow_watched().membership_config.voter_ids().any(|voter| voter == self.member)
+        {
             return Err(not_leader(None));
         }
         if self.caught_up_in == Some(term) {
             return Ok(());
         }
-        let caught_up = metrics.wait_for(|now| {
+        let caught_up = metrics.wait_until(|now| {
             now.current_term != term
                 || now.current_leader != leader
                 || now.last_applied.map(|applied| applied.index) >= last_log_index
@@ -357,10 +360,10 @@ async fn write_entry(raft: Raft, command: Command) -> Result<i64, ClusterError> 
             Applied::Offset(offset) => Ok(offset),
             Applied::Refused(_) | Applied::Nothing => Err(ClusterError::Superseded),
         },
-        Err(error) => match error.forward_to_leader::<openraft::BasicNode>() {
-            Some(forward) => Err(not_leader(forward.leader_id)),
-            None => Err(ClusterError::Internal(error.to_string())),
-        },
+        Err(RaftError::APIError(ForwardToLeader(forward) | LogEntryDiscarded(forward))) => {
+            Err(not_leader(forward.leader_id))
+        }
+        Err(error) => Err(ClusterError::Internal(error.to_string())),
     }
 }
 

@@ -15,6 +15,7 @@ use crate::cluster::decide::{Decision, brokers};
 use crate::cluster::metadata::image::{MetadataImage, NO_OFFSET};
 use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::metadata::record::BrokerState;
+use crate::cluster::quorum::raft::WatchReceiver;
 use crate::types::BrokerId;
 
 /// The longest time between two checks.

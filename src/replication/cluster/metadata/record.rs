@@ -413,6 +413,13 @@ pub struct Command {
     pub records: Arc<Vec<Record>>,
 }
 
+/// For openraft's log lines. The records may hold secrets.
+impl std::fmt::Display for Command {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} records after offset {}", self.records.len(), self.base_offset)
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct StoredCommand {

@@ -6,11 +6,10 @@ use openraft::raft::AppendEntriesRequest;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::raft::{QuorumTypes, Raft};
+use super::raft::{QuorumTypes, Raft, WatchReceiver};
 
+#[derive(Default)]
 pub struct CatchUp {
-    /// The index of the last entry that the log had at the start.
-    logged_at_start: u64,
     /// The first commit index that a leader has told this node.
     told: OnceLock<u64>,
     is_done: AtomicBool,
@@ -23,10 +22,6 @@ pub fn commit_index(request: &AppendEntriesRequest<QuorumTypes>) -> Option<u64> 
 }
 
 impl CatchUp {
-    pub fn new(logged_at_start: u64) -> Self {
-        Self { logged_at_start, told: OnceLock::new(), is_done: AtomicBool::new(false) }
-    }
-
     /// A leader that this node accepts has told its [`commit_index`].
     pub fn leader_has_committed(&self, index: u64) {
         let _ = self.told.set(index);
@@ -39,11 +34,9 @@ impl CatchUp {
         }
         let is_followed = is_followed();
         let metrics = raft.metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let Some(applied) = now.last_applied else { return false };
-        // An only voter goes on in its old term after a restart. Any entry of its log may have been committed then.
-        let logged = self.logged_at_start.min(now.last_log_index.unwrap_or(0));
-        let as_leader = is_followed && applied.leader_id.term == now.current_term && applied.index >= logged;
+        let as_leader = is_followed && applied.leader_id.term == now.current_term;
         let is_done = as_leader || self.told.get().is_some_and(|told| applied.index >= *told);
         self.is_done.fetch_or(is_done, Ordering::Relaxed);
         is_done

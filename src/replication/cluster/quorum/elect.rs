@@ -1,6 +1,6 @@
 //! When this voter asks to be elected.
 //!
-//! openraft has no vote before the vote, so a member that asks too early deposes a leader that others still hear. Here a voter asks the others how they stand
+//! A member that asks too early deposes a leader that others still hear, and nodes of 0.2.0 do not know openraft's pre-vote. Here a voter asks the others how they stand
 //! first: it has itself elected when a majority misses the leader, too, and none of those has a longer log; of equals the one with the lowest id goes first. Whether it
 //! is elected is Raft's matter, and nothing here can make that unsafe.
 
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::contacts::{Contacts, End};
 use super::raft::message::{Request, Response, Standing};
 use super::raft::network::Network;
-use super::raft::{LogId, MemberId, Raft};
+use super::raft::{LogId, MemberId, Raft, WatchReceiver};
 use crate::types::task::JoinSet;
 
 /// How long the others may take to say how they stand. Those that are gone do not answer at all.
@@ -74,7 +74,7 @@ impl LeaderWatch {
     fn missed_from(&self) -> Option<Instant> {
         let (leader, state) = {
             let metrics = self.raft.server_metrics();
-            let now = metrics.borrow();
+            let now = metrics.borrow_watched();
             (now.current_leader, now.state)
         };
         match leader {
@@ -99,7 +99,8 @@ impl LeaderWatch {
     /// A leader that has given up its vote falls silent on purpose.
     fn patience_with(&self, leader: MemberId) -> Duration {
         let metrics = self.raft.server_metrics();
-        let has_resigned = metrics.borrow().membership_config.membership().learner_ids().any(|one| one == leader);
+        let has_resigned =
+            metrics.borrow_watched().membership_config.membership().non_write_voter_ids().any(|one| one == leader);
         if has_resigned { self.timing.silence / 8 } else { self.timing.silence }
     }
 
@@ -110,7 +111,7 @@ impl LeaderWatch {
     /// The term in which this node leads, if it does.
     pub fn leads_in(&self) -> Option<u64> {
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         (now.state == ServerState::Leader).then_some(now.vote.leader_id.term)
     }
 
@@ -120,7 +121,7 @@ impl LeaderWatch {
 
     /// The answer to a voter that thinks of an election. If that is the leader, it has restarted and leads no more.
     pub fn standing_towards(&self, candidate: MemberId) -> Standing {
-        let has_led = self.raft.server_metrics().borrow().current_leader == Some(candidate);
+        let has_led = self.raft.server_metrics().borrow_watched().current_leader == Some(candidate);
         let misses_leader = (has_led || self.misses_leader()) && !self.has_forgotten();
         Standing { misses_leader, last_log_id: self.last_log_id() }
     }
@@ -142,7 +143,7 @@ impl LeaderWatch {
     }
 
     fn last_log_id(&self) -> Option<LogId> {
-        self.raft.data_metrics().borrow().last_log
+        self.raft.data_metrics().borrow_watched().last_log
     }
 
     /// Whether this node may lack entries that it has confirmed. Its log may even name it as the only voter, as it was long ago.
@@ -150,18 +151,22 @@ impl LeaderWatch {
         self.last_log_id() < self.floor()
     }
 
-    fn is_voter(&self) -> bool {
-        self.raft.server_metrics().borrow().membership_config.voter_ids().any(|voter| voter == self.member)
+    /// A leader that has stopped while it was giving up its vote may have the longest log. Then it must lead once more.
+    fn may_be_elected(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        let now = metrics.borrow_watched();
+        let mut voters = now.membership_config.voter_ids().chain(now.committed_membership_config.voter_ids());
+        voters.any(|voter| voter == self.member)
     }
 
-    /// Returns when the leader is missed by a node that may vote; `None` when Raft has stopped.
+    /// Returns when the leader is missed by a node that may be elected; `None` when Raft has stopped.
     async fn missed(&self) -> Option<()> {
         let mut metrics = self.raft.server_metrics();
         let mut news = self.contacts.news();
         loop {
             metrics.borrow_and_update();
-            self.raft.metrics().borrow().running_state.as_ref().ok()?;
-            let missed_from = if self.is_voter() { self.missed_from() } else { None };
+            self.raft.metrics().borrow_watched().running_state.as_ref().ok()?;
+            let missed_from = if self.may_be_elected() { self.missed_from() } else { None };
             if missed_from.is_some_and(|from| from <= Instant::now()) {
                 return Some(());
             }
@@ -180,7 +185,7 @@ impl LeaderWatch {
         let led = async {
             loop {
                 metrics.borrow_and_update();
-                let state = metrics.borrow().state;
+                let state = metrics.borrow_watched().state;
                 if state != ServerState::Candidate && !self.misses_leader() {
                     return true;
                 }
@@ -244,7 +249,7 @@ impl Elector {
     async fn elect(&self) -> Option<bool> {
         let refused = self.watch.contacts.next_refused_vote();
         *self.watch.candidate_since.lock() = Some(Instant::now());
-        self.watch.raft.trigger().elect().await.ok()?;
+        self.watch.raft.trigger().elect(false).await.ok()?;
         let is_led = tokio::select! {
             is_led = self.watch.is_led_within(self.watch.timing.election) => is_led,
             () = refused => self.watch.is_led_within(AFTER_REFUSAL).await,
@@ -255,7 +260,7 @@ impl Elector {
 
     /// Between half of `pause` and all of it, another part for each member and term, so that two do not meet again and again.
     fn scattered(&self, pause: Duration) -> Duration {
-        let term = self.watch.raft.server_metrics().borrow().vote.leader_id.term;
+        let term = self.watch.raft.server_metrics().borrow_watched().vote.leader_id.term;
         let seed = u64::from(self.watch.member.node_id.unsigned_abs()).wrapping_add(term << 8);
         let part = seed.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 56;
         pause / 2 + pause * u32::try_from(part).unwrap_or(0) / 512
@@ -263,7 +268,7 @@ impl Elector {
 
     fn is_majority(&self, supporters: &BTreeSet<MemberId>) -> bool {
         let metrics = self.watch.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         // Two sets of voters while they are being changed: each must agree.
         let sets = now.membership_config.membership().get_joint_config();
         sets.iter().all(|voters| voters.intersection(supporters).count() * 2 > voters.len())
@@ -273,7 +278,7 @@ impl Elector {
     /// backup, and needed for a majority.
     fn others(&self, with_leader: bool) -> Vec<(MemberId, String)> {
         let metrics = self.watch.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let membership = now.membership_config.membership();
         let is_other =
             |voter: &MemberId| *voter != self.watch.member && (with_leader || Some(*voter) != now.current_leader);

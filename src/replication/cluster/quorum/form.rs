@@ -19,7 +19,7 @@ use super::elsewhere::Elsewhere;
 use super::quorum_id::FILE as QUORUM_ID_FILE;
 use super::raft::message::{Introduction, Refusal, Request, Response};
 use super::raft::network::{Network, TransportError};
-use super::raft::{MemberId, Raft};
+use super::raft::{MemberId, Raft, WatchReceiver};
 use crate::cluster::Founding;
 use crate::cluster::metadata::format::encode;
 use crate::cluster::quorum::storage::{QuorumSlot, QuorumStorage, QuorumStoreError, QuorumWrite};
@@ -217,7 +217,7 @@ impl Founder {
         let metrics = self.raft.server_metrics();
         loop {
             let (is_only_voter, is_only_member, logged) = {
-                let now = metrics.borrow();
+                let now = metrics.borrow_watched();
                 let membership = now.membership_config.membership();
                 let logged = membership.get_node(&self.network.member).map(|node| node.addr.clone());
                 let own = self.network.member;
@@ -227,7 +227,7 @@ impl Founder {
             };
             let pause = if is_only_member { PAUSE_ALONE } else { LONGEST_PAUSE };
             let _ = timeout(pause, self.elsewhere.news.notified()).await;
-            metrics.has_changed().ok()?;
+            self.raft.metrics().borrow_watched().running_state.as_ref().ok()?;
             if !is_only_voter || self.watch.is_below_floor() {
                 // Other nodes depend on this one by now, so it goes on.
                 if !has_told_of_second_cluster && let Some(why) = self.second_cluster() {
@@ -271,7 +271,7 @@ impl Founder {
 
     /// A node with a new disk needs an address to return to. Pulses tell that only to voters.
     async fn greet_silent_learners(&self) {
-        let stored = self.raft.server_metrics().borrow().membership_config.clone();
+        let stored = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let introduction = Introduction {
             member: self.network.member,
             address: self.network.addresses.own(),
@@ -293,7 +293,7 @@ impl Founder {
     /// Warns if the configuration names fewer controllers than there are voters. `told`: for how many this was done. Returns the same for the next time.
     fn advise(&self, told: usize) -> usize {
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let membership = now.membership_config.membership();
         let voters: Vec<String> = membership
             .voter_ids()
@@ -331,7 +331,7 @@ impl Founder {
     /// The other members of the quorum, as its log has them.
     fn members(&self) -> BTreeMap<BrokerId, String> {
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let others = now.membership_config.membership().nodes().filter(|(member, _)| **member != self.network.member);
         others.map(|(member, node)| (member.node_id, node.addr.clone())).collect()
     }

@@ -6,9 +6,9 @@
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-use super::raft::Raft;
 use super::raft::message::{Refusal, Request, Response};
 use super::raft::network::{Network, TransportError};
+use super::raft::{Raft, WatchReceiver};
 use crate::cluster::ClusterError;
 use crate::cluster::metadata::record::Record;
 
@@ -39,7 +39,7 @@ pub(crate) async fn newest(
     raft: &Raft,
     network: &Network,
 ) -> Result<Option<Arc<Inheritance>>, ClusterError> {
-    let members = raft.server_metrics().borrow().membership_config.clone();
+    let members = raft.server_metrics().borrow_watched().membership_config.clone();
     let others = members.nodes().filter(|(member, _)| {
         member.node_id != network.member.node_id && members.voter_ids().any(|voter| voter == **member)
     });

@@ -3,8 +3,8 @@
 use std::time::Duration;
 use tokio::time::sleep;
 
-use super::raft::Raft;
 use super::raft::network::Network;
+use super::raft::{Raft, WatchReceiver};
 
 /// A voter that has answered within this time is there.
 const ALIVE: Duration = Duration::from_secs(3);
@@ -26,7 +26,7 @@ impl Majority {
     pub fn missing(&self) -> Option<String> {
         let Network { member, contacts, .. } = &self.network;
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let membership = now.membership_config.membership();
         let is_silent = |voter: &super::raft::MemberId| voter != member && !contacts.answered_within(*voter, ALIVE);
         let name = |voter: super::raft::MemberId| {

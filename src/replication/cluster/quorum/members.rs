@@ -14,7 +14,7 @@ use super::contacts::Contacts;
 use super::form::lost_metadata;
 use super::raft::message::{Introduction, Request, Response};
 use super::raft::network::Network;
-use super::raft::{MemberId, Raft};
+use super::raft::{MemberId, Raft, WatchReceiver};
 use crate::cluster::metadata::publish::Publisher;
 use crate::types::BrokerId;
 
@@ -88,7 +88,7 @@ impl Members {
     /// Where each member is.
     pub fn addresses(&self) -> BTreeMap<BrokerId, String> {
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let nodes = now.membership_config.membership().nodes();
         nodes.map(|(member, node)| (member.node_id, self.network.address(member.node_id, &node.addr))).collect()
     }
@@ -96,7 +96,7 @@ impl Members {
     /// The address that each member has told the quorum last.
     pub fn logged_addresses(&self) -> Vec<(MemberId, String)> {
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         now.membership_config.nodes().map(|(member, node)| (*member, node.addr.clone())).collect()
     }
 
@@ -105,7 +105,7 @@ impl Members {
         let has_log = self.raft.is_initialized().await.unwrap_or(true);
         let (logged, leads) = {
             let metrics = self.raft.server_metrics();
-            let now = metrics.borrow();
+            let now = metrics.borrow_watched();
             let logged = now.membership_config.membership().get_node(&other.member).map(|node| node.addr.clone());
             (logged, now.current_leader == Some(self.member))
         };
@@ -165,7 +165,7 @@ impl Members {
     fn namesake(&self, other: &Introduction) -> Option<String> {
         let id = other.member.node_id;
         let metrics = self.raft.server_metrics();
-        let namesake = metrics.borrow().membership_config.nodes().find_map(|(member, node)| {
+        let namesake = metrics.borrow_watched().membership_config.nodes().find_map(|(member, node)| {
             let answered = self.contacts.answered_within(*member, ALIVE);
             (member.node_id == id && *member != other.member && answered).then(|| node.addr.clone())
         });
@@ -186,6 +186,7 @@ impl Members {
             if !self.leads() {
                 // Another leader will be asked.
                 self.newcomers.lock().clear();
+                self.resign_without_vote().await;
             } else if let Err(error) = self.take_up().await {
                 tracing::debug!(error, "the quorum's members stay as they are for now");
             }
@@ -195,8 +196,22 @@ impl Members {
     /// Whether this node leads and has a vote. Without one it resigns soon, and must not take itself up again meanwhile.
     fn leads(&self) -> bool {
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         now.current_leader == Some(self.member) && now.membership_config.voter_ids().any(|voter| voter == self.member)
+    }
+
+    /// A node that was elected only to commit the loss of its vote must not go on leading.
+    async fn resign_without_vote(&self) {
+        let Ok(_only_change) = self.changing.try_lock() else { return };
+        let is_due = {
+            let metrics = self.raft.server_metrics();
+            let now = metrics.borrow_watched();
+            let mut voters = now.membership_config.voter_ids().chain(now.committed_membership_config.voter_ids());
+            now.current_leader == Some(self.member) && !voters.any(|voter| voter == self.member)
+        };
+        if is_due {
+            self.resign().await;
+        }
     }
 
     /// One step: newcomers get the log first, and votes when they have it.
@@ -252,7 +267,7 @@ impl Members {
     fn own_move(&self) -> Option<(MemberId, BasicNode)> {
         let own = self.book().own();
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let logged = now.membership_config.membership().get_node(&self.member)?;
         (!own.is_empty() && logged.addr != own).then(|| (self.member, BasicNode::new(own)))
     }
@@ -286,7 +301,7 @@ impl Members {
     /// replace this one's.
     pub fn is_stranger(&self, other: MemberId) -> bool {
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let membership = now.membership_config.membership();
         membership.voter_ids().eq([self.member]) && membership.get_node(&other).is_none()
     }
@@ -294,14 +309,14 @@ impl Members {
     /// Whom Raft last knew as the leader.
     pub fn leader(&self) -> Option<MemberId> {
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         now.current_leader
     }
 
     /// The voters, and all members.
     pub fn membership(&self) -> (BTreeSet<MemberId>, BTreeSet<MemberId>) {
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let membership = now.membership_config.membership();
         (membership.voter_ids().collect(), membership.nodes().map(|(member, _)| *member).collect())
     }
@@ -309,7 +324,7 @@ impl Members {
     /// Whether a member has the log, but for the last entries.
     pub fn has_log(&self, member: &MemberId) -> bool {
         let metrics = self.raft.data_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         let last = now.last_log.map_or(0, |log_id| log_id.index);
         let matched = now.replication.as_ref().and_then(|replication| replication.get(member)).copied().flatten();
         matched.is_some_and(|log_id| log_id.index + CAUGHT_UP_ENTRIES >= last)

@@ -178,15 +178,49 @@ async fn a_change_of_voters_that_has_stopped_halfway_is_finished() {
     let members = voter.members();
 
     let only_change = members.changing.lock().await;
-    let other = members.membership().0.into_iter().find(|member| *member != members.member).unwrap();
-    // The caller takes the second step.
-    assert!(members.replace_voters([members.member, other].into()).now_or_never().is_none());
+    // The old and the new majority need not overlap, so there are two steps. The caller takes the second one.
+    assert!(members.replace_voters([members.member].into()).now_or_never().is_none());
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(members.unfinished_change().is_some());
 
     drop(only_change);
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(members.unfinished_change(), None);
+}
+
+/// It has the longest log, so the other one cannot be elected.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_restarts_while_it_gives_up_its_vote_hands_over() {
+    let quorum = Quorum::start(2).await;
+    let leader = quorum.leader().await;
+    let leaving = leader.node_id();
+    let Part::Voter(voter) = leader.part() else { panic!("it has no vote") };
+    let members = voter.members();
+    let staying = members.membership().0.into_iter().find(|member| *member != members.member).unwrap();
+
+    quorum.isolate(leaving);
+    assert!(members.replace_voters([staying].into()).now_or_never().is_none());
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(members.membership().0, [staying].into());
+    quorum.down(leaving).await;
+    quorum.heal();
+    quorum.up(leaving).await;
+
+    assert_eq!(quorum.leader().await.node_id(), staying.node_id);
+}
+
+/// openraft's leader refuses writes if the majority answers later than its lease lasts.
+#[tokio::test(start_paused = true)]
+async fn a_quorum_with_a_slow_network_takes_every_change() {
+    let quorum = Quorum::start(3).await;
+    let leader = quorum.leader().await;
+    quorum.register_brokers(&leader).await;
+
+    quorum.noise(0, 180);
+    for change in 0..20 {
+        create_topics(&leader, vec![topic(&format!("slow-{change}"), 1)]).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(150)).await;
+    }
 }
 
 /// Under its old identity, an empty node could help to elect one that lacks what was committed.

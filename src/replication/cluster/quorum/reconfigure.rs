@@ -1,7 +1,7 @@
 //! Adds and removes voters on request (KIP-853). Controllers without a vote follow the quorum as learners: see [`super::members`].
 
 use kafka_protocol::error::ResponseError::{self, *};
-use openraft::{BasicNode, ChangeMembers, RaftMetrics};
+use openraft::{BasicNode, ChangeMembers};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::MutexGuard;
@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::members::{ALIVE, Members};
-use super::raft::MemberId;
+use super::raft::{MemberId, RaftMetrics, WatchReceiver};
 use crate::cluster::metadata::members::{MemberChange, VoteChoice};
 use crate::cluster::{ApiError, Cluster, Decision, Part};
 use crate::types::BrokerId;
@@ -115,7 +115,7 @@ impl Members {
         // In a task of its own: the heartbeats must come back even if the caller's client leaves.
         let resigned = tokio::spawn(async move {
             raft.runtime_config().heartbeat(false);
-            let is_replaced = |now: &RaftMetrics<MemberId, BasicNode>| now.current_leader != Some(member);
+            let is_replaced = |now: &RaftMetrics| now.current_leader != Some(member);
             if let Err(error) = raft.wait(Some(RESIGNATION)).metrics(is_replaced, "another leader").await {
                 tracing::warn!(%error, "the voters have not elected another leader yet");
             }
@@ -124,10 +124,10 @@ impl Members {
         let _ = resigned.await;
     }
 
-    /// Raft changes voters in two steps. If the leader fails between them, both the old and the new majority are needed.
+    /// Raft changes several voters in two steps. If the leader fails between them, both the old and the new majority are needed.
     pub(crate) fn unfinished_change(&self) -> Option<BTreeSet<MemberId>> {
         let metrics = self.raft.server_metrics();
-        let now = metrics.borrow();
+        let now = metrics.borrow_watched();
         now.membership_config.membership().get_joint_config().get(1).cloned()
     }
 

@@ -493,6 +493,53 @@ async fn a_disk_snapshot_from_before_the_cluster_grew_stops_and_then_joins() {
     assert_eq!(quorum.topics().await, set(&["newer"]));
 }
 
+/// Each start gives the only voter a new term, so its log seems to be the newest. It knows the others as its learners.
+#[tokio::test(start_paused = true)]
+async fn a_disk_snapshot_of_an_only_voter_does_not_replace_the_log_of_later_voters() {
+    for (unheard_starts, others_have_leader) in [(0, true), (5, true), (5, false)] {
+        let quorum = Quorum::new(3, 1);
+        quorum.up_alone(1).await;
+        quorum.all_join().await;
+        quorum.register_brokers(&quorum.node(1)).await;
+        for node in [2, 3] {
+            quorum.up_with_servers(node, &[1]).await;
+        }
+        sleep(WITNESSED).await;
+        let saved = quorum.snapshot_of_disk(1);
+        super::founding_tests::give_votes(&quorum.node(1)).await;
+        for change in 0..10 {
+            quorum.make(&format!("newer-{change}")).await;
+        }
+        sleep(WITNESSED).await;
+        let expected = quorum.topics().await;
+
+        quorum.isolate(1);
+        if !others_have_leader {
+            quorum.isolate(2);
+        }
+        quorum.restore(1, &saved).await;
+        for _ in 0..unheard_starts {
+            quorum.up_alone(1).await;
+            sleep(WITNESSED).await;
+            quorum.down(1).await;
+        }
+
+        quorum.heal();
+        if !others_have_leader {
+            quorum.cut(2, 3);
+        }
+        quorum.up_alone(1).await;
+        let why = timeout(PATIENCE, quorum.node(1).refused()).await.expect("it goes on");
+        assert!(why.contains("Start it again"), "{why}");
+
+        quorum.down(1).await;
+        quorum.up_alone(1).await;
+        sleep(5 * WITNESSED).await;
+        quorum.heal();
+        assert_eq!(quorum.topics().await, expected, "{unheard_starts}");
+    }
+}
+
 /// With 80 changes, the leader has only a snapshot for the voter, and far higher offsets.
 #[tokio::test(start_paused = true)]
 async fn nodes_that_a_majority_of_snapshots_has_left_behind_stop_with_their_metadata() {

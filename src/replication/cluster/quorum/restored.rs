@@ -8,12 +8,13 @@
 //! - an empty log, unless no other one is longer. An older backup may even be of another history, so nothing of it is kept.
 
 use openraft::raft::AppendEntriesRequest;
-use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership, Vote};
+use openraft::{BasicNode, EntryPayload, Membership};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
-use super::raft::{Entry, LogId, MemberId, QuorumTypes, Raft, SnapshotMeta};
+use super::raft::snapshot::SnapshotDescription;
+use super::raft::{Entry, LeaderId, LogId, MemberId, QuorumTypes, Raft, Vote, WatchReceiver};
 use crate::cluster::ClusterError;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::delta::Delta;
@@ -42,6 +43,13 @@ pub(crate) fn is_uncompared(store: &dyn QuorumStorage) -> Result<bool, ClusterEr
     Ok(store.slot(QuorumSlot::Restored).map_err(failed)?.is_some_and(|bytes| bytes.is_empty()))
 }
 
+/// Lets the next start treat the store as a backup from the time when its voter was the only one.
+pub(crate) fn mark_missed_growth(store: &dyn QuorumStorage) -> Result<(), ClusterError> {
+    let marks =
+        vec![QuorumWrite::Slot(QuorumSlot::MissedGrowth, vec![1]), QuorumWrite::Slot(QuorumSlot::Restored, Vec::new())];
+    store.write(marks, Durability::Synced).map_err(failed)
+}
+
 /// The floor of a store that was compared. `None` if it never was restored.
 pub(crate) fn floor(store: &dyn QuorumStorage) -> Result<Option<LogId>, ClusterError> {
     match store.slot(QuorumSlot::Restored).map_err(failed)? {
@@ -67,6 +75,8 @@ pub struct Backup {
     pub(crate) last: Option<LogId>,
     pub(crate) term: u64,
     pub(crate) membership: Membership<MemberId, BasicNode>,
+    /// See [`QuorumSlot::MissedGrowth`].
+    pub(crate) has_missed_growth: bool,
     /// With all entries of the log, committed or not.
     pub image: Arc<MetadataImage>,
 }
@@ -85,7 +95,8 @@ impl Backup {
     pub fn read(store: &dyn QuorumStorage) -> Result<Self, ClusterError> {
         let (mut last, mut membership, mut image) = (None, Membership::default(), MetadataImage::default());
         if let Some(snapshot) = store.snapshot().map_err(failed)? {
-            let meta: SnapshotMeta = decode("a snapshot's description", &snapshot.description).map_err(failed)?;
+            let meta: SnapshotDescription =
+                decode("a snapshot's description", &snapshot.description).map_err(failed)?;
             (last, membership) = (meta.last_log_id, meta.last_membership.membership().clone());
             image = MetadataImage::from_bytes(&snapshot.bytes).map_err(failed)?;
         }
@@ -106,11 +117,19 @@ impl Backup {
                 }
             }
         }
-        let vote: Vote<MemberId> = match store.slot(QuorumSlot::Vote).map_err(failed)? {
-            Some(bytes) => decode("a vote", &bytes).map_err(failed)?,
-            None => Vote::default(),
+        let term = match store.slot(QuorumSlot::Vote).map_err(failed)? {
+            Some(bytes) => decode::<Vote>("a vote", &bytes).map_err(failed)?.leader_id.term,
+            None => 0,
         };
-        Ok(Self { last, term: vote.leader_id.term, membership, image: Arc::new(image) })
+        let has_missed_growth =
+            store.slot(QuorumSlot::MissedGrowth).map_err(failed)?.is_some_and(|mark| !mark.is_empty());
+        Ok(Self { last, term, membership, has_missed_growth, image: Arc::new(image) })
+    }
+
+    /// The end of the log, for a comparison with other voters. An only voter that went back in time has begun new terms
+    /// since, so its log would seem to be newer than theirs.
+    pub(crate) fn comparable_last(&self) -> Option<LogId> {
+        self.last.filter(|_| !self.has_missed_growth)
     }
 
     /// The voters, with their addresses.
@@ -154,7 +173,7 @@ pub(crate) fn conclude(
         writes.push(QuorumWrite::Slot(QuorumSlot::ForgottenAfter, encode(&backup.image.offset()).map_err(failed)?));
     }
     if let (Some(membership), Some(last)) = (membership, floor) {
-        let log_id = LogId::new(CommittedLeaderId::new(term, member), last.index + 1);
+        let log_id = LogId::new(LeaderId { term, node_id: member }, last.index + 1);
         let entry = Entry { log_id, payload: EntryPayload::Membership(membership) };
         writes.push(QuorumWrite::Append { index: log_id.index, entry: encode(&entry).map_err(failed)? });
         term += 1;
@@ -163,7 +182,9 @@ pub(crate) fn conclude(
         // A vote for nobody.
         let vote = Vote::new(term, MemberId::default());
         writes.push(QuorumWrite::Slot(QuorumSlot::Vote, encode(&vote).map_err(failed)?));
+        writes.push(QuorumWrite::Slot(QuorumSlot::ComparedIn, encode(&term).map_err(failed)?));
     }
+    writes.push(QuorumWrite::Slot(QuorumSlot::MissedGrowth, Vec::new()));
     writes.push(QuorumWrite::Slot(QuorumSlot::Restored, encode(&floor).map_err(failed)?));
     store.write(writes, Durability::Synced).map_err(failed)
 }
@@ -197,17 +218,17 @@ pub(crate) fn is_unrecorded(store: &dyn QuorumStorage) -> Result<bool, ClusterEr
 
 /// Whether the leader would replace entries that this node has applied. Raft never does that. It happens when the quorum went on from backups without this node.
 pub(crate) fn replaces_applied(raft: &Raft, request: &AppendEntriesRequest<QuorumTypes>) -> bool {
-    let Some(applied) = raft.data_metrics().borrow().last_applied else { return false };
+    let Some(applied) = raft.data_metrics().borrow_watched().last_applied else { return false };
     // A deposed leader may have anything.
-    let is_current = request.vote >= raft.server_metrics().borrow().vote;
+    let is_current = request.vote >= raft.server_metrics().borrow_watched().vote;
     let mut sent = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
     is_current && sent.any(|log_id| log_id.index <= applied.index && log_id.leader_id > applied.leader_id)
 }
 
 /// Whether the quorum went on from backups between this node's last applied entry and the snapshot, as the jump of the
 /// term shows. A snapshot cannot be compared with the log, and the topics that it lacks would count as deleted.
-pub(crate) fn hides_restore(raft: &Raft, snapshot: &SnapshotMeta) -> bool {
-    let applied = raft.data_metrics().borrow().last_applied;
+pub(crate) fn hides_restore(raft: &Raft, snapshot: &SnapshotDescription) -> bool {
+    let applied = raft.data_metrics().borrow_watched().last_applied;
     let Some((applied, last)) = applied.zip(snapshot.last_log_id) else { return false };
 
     // The jump begins at the term of the backup, and this node has seen later ones.

@@ -4,8 +4,8 @@
 //! takes no part in Raft until the others have a leader without it, or all have answered. Then it gets a floor and a
 //! new term.
 
-use openraft::Vote;
-use openraft::raft::VoteRequest;
+use openraft::LogIdOptionExt;
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +17,12 @@ use super::form::Formation;
 use super::raft::log_store::LogStore;
 use super::raft::message::{Request, Response};
 use super::raft::network::Network;
-use super::raft::{LogId, MemberId};
-use super::restored::Backup;
+use super::raft::rpc::Candidacy;
+use super::raft::{LogId, MemberId, Vote, WatchReceiver, lease};
+use super::restored;
 use super::storage::{QuorumSlot, QuorumStorage, QuorumWrite};
 use crate::cluster::ClusterError;
-use crate::cluster::metadata::format::{decode, encode};
+use crate::cluster::metadata::format::encode;
 use crate::store::Durability;
 use crate::types::BrokerId;
 use crate::types::blocking::may_block;
@@ -40,27 +41,6 @@ const FROM_TIME_ALONE: &str = "this node's disk went back to the time before oth
 
 fn failed(error: impl std::fmt::Display) -> ClusterError {
     ClusterError::Start(error.to_string())
-}
-
-/// Makes the last leader of several voters a candidate, before its Raft starts. openraft would let it go on in its
-/// term. After a snapshot, it would then write other entries under ids that its followers have already.
-pub fn give_up_leadership(store: &dyn QuorumStorage, member: MemberId) -> Result<(), ClusterError> {
-    let Some(bytes) = store.slot(QuorumSlot::Vote).map_err(failed)? else { return Ok(()) };
-    let vote: Vote<MemberId> = decode("a vote", &bytes).map_err(failed)?;
-    let has_led = vote.committed && vote.leader_id.node_id == member;
-    // This spares a single node the reading of its log.
-    let has_met_others = store.slot(QuorumSlot::Witnessed).map_err(failed)?.is_some();
-    if !has_led || !has_met_others {
-        return Ok(());
-    }
-
-    // One that was removing itself cannot be elected, and must finish that.
-    let voters: Vec<MemberId> = Backup::read(store)?.membership.voter_ids().collect();
-    if voters.len() < 2 || !voters.contains(&member) {
-        return Ok(());
-    }
-    let candidacy = encode(&Vote::new(vote.leader_id.term, member)).map_err(failed)?;
-    store.write(vec![QuorumWrite::Slot(QuorumSlot::Vote, candidacy)], Durability::Written).map_err(failed)
 }
 
 /// What a controller says of itself.
@@ -120,15 +100,16 @@ impl Rollback {
         );
         let counts_from = Instant::now() + SETTLING;
         let mut tell_at = counts_from;
-        let mut addresses = self.own().voters;
+        let mut answers = BTreeMap::new();
+        let mut addresses = self.members();
         if addresses.is_empty() {
             // It has lost its whole log.
             addresses.clone_from(configured);
         }
 
         while let Some(forgotten) = self.network.contacts.witness.forgotten() {
-            if self.has_missed_growth() {
-                may_block(|| self.store.mark_restored()).map_err(failed)?;
+            if self.has_missed_growth(&answers) {
+                may_block(|| restored::mark_missed_growth(&*self.store))?;
                 return Err(failed(FROM_TIME_ALONE));
             }
             sleep(PAUSE).await;
@@ -136,8 +117,11 @@ impl Rollback {
                 continue;
             }
 
-            let answers = self.ask_all(&addresses).await;
+            answers = self.ask_all(&addresses).await;
             addresses.extend(answers.values().flat_map(|answer| answer.voters.clone()));
+            if self.has_missed_growth(&answers) {
+                continue;
+            }
             let term = answers.values().map(|answer| answer.term).fold(forgotten.vote.term, u64::max);
             match self.floor(&answers) {
                 Ok(floor) => self.conclude(floor, term.saturating_add(1)).await?,
@@ -161,15 +145,29 @@ impl Rollback {
         Ok(())
     }
 
-    /// Whether it takes itself for the only voter, although a controller that it does not know remembers it.
-    fn has_missed_growth(&self) -> bool {
-        let Some(other) = self.network.contacts.witness.reminded_by() else { return false };
-        let config = self.watch.raft.server_metrics().borrow().membership_config.clone();
-        config.voter_ids().eq([self.network.member]) && config.membership().get_node(&other).is_none()
+    /// Whether it takes itself for the only voter, although a controller that it does not know remembers it, or another one
+    /// has a vote. Then it has elected itself and written entries, so it cannot simply follow their leader.
+    fn has_missed_growth(&self, answers: &BTreeMap<BrokerId, Answer>) -> bool {
+        let own = self.network.member;
+        let config = self.watch.raft.server_metrics().borrow_watched().membership_config.clone();
+        let is_stranger = |other: MemberId| config.membership().get_node(&other).is_none();
+        // One with a shorter log may not know yet that it has lost its vote.
+        let is_later_voter = |(node, answer): (&BrokerId, &Answer)| {
+            *node != own.node_id && answer.voters.contains_key(node) && answer.last.index() > config.log_id().index()
+        };
+
+        let reminded_by = self.network.contacts.witness.reminded_by();
+        config.voter_ids().eq([own]) && (reminded_by.is_some_and(is_stranger) || answers.iter().any(is_later_voter))
+    }
+
+    /// Also those without a vote, which may have one by now.
+    fn members(&self) -> BTreeMap<BrokerId, String> {
+        let config = self.watch.raft.server_metrics().borrow_watched().membership_config.clone();
+        config.nodes().map(|(member, node)| (member.node_id, node.addr.clone())).collect()
     }
 
     fn own(&self) -> Answer {
-        let now = self.watch.raft.server_metrics().borrow().clone();
+        let now = self.watch.raft.server_metrics().borrow_watched().clone();
         let membership = now.membership_config.membership();
         let address = |voter| membership.get_node(&voter).map_or_else(String::new, |node| node.addr.clone());
         let voters = membership.voter_ids().map(|voter| (voter.node_id, address(voter))).collect();
@@ -211,16 +209,22 @@ impl Rollback {
     /// leader that counts on forgotten entries.
     async fn conclude(&self, floor: Option<LogId>, term: u64) -> Result<(), ClusterError> {
         let floor = self.watch.raise_floor(floor);
-        let write = QuorumWrite::Slot(QuorumSlot::Restored, encode(&floor).map_err(failed)?);
-        may_block(|| self.store.write(vec![write], Durability::Synced)).map_err(failed)?;
+        self.save(QuorumSlot::Restored, &floor)?;
 
-        let for_nobody = VoteRequest::new(Vote::new(term, MemberId::default()), self.own().last);
-        if self.watch.raft.vote(for_nobody).await.map_err(failed)?.vote_granted {
+        let for_nobody = Candidacy { vote: Vote::new(term, MemberId::default()), last_log_id: self.own().last };
+        if lease::vote(&self.watch.raft, for_nobody).await.map_err(failed)?.vote_granted {
+            self.save(QuorumSlot::ComparedIn, &term)?;
+            self.network.contacts.witness.compared(term);
             tracing::info!(term, "this controller has compared itself with the others, and takes part again");
         }
         // Raft publishes the vote a moment later.
         sleep(PAUSE).await;
         Ok(())
+    }
+
+    fn save(&self, slot: QuorumSlot, value: &impl Serialize) -> Result<(), ClusterError> {
+        let write = QuorumWrite::Slot(slot, encode(value).map_err(failed)?);
+        may_block(|| self.store.write(vec![write], Durability::Synced)).map_err(failed)
     }
 }
 

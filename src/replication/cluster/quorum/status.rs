@@ -1,10 +1,9 @@
 //! How the quorum fares, as DescribeQuorum tells it (KIP-595, KIP-836).
 
-use openraft::{BasicNode, RaftMetrics};
 use uuid::Uuid;
 
 use super::contacts::{Contacts, Follower};
-use super::raft::MemberId;
+use super::raft::{MemberId, RaftMetrics};
 use crate::types::BrokerId;
 
 /// One member as the leader sees it.
@@ -38,12 +37,7 @@ fn end_offset(last_index: Option<u64>) -> i64 {
 }
 
 impl QuorumStatus {
-    pub(crate) fn new(
-        metrics: &RaftMetrics<MemberId, BasicNode>,
-        own: MemberId,
-        now_ms: i64,
-        contacts: &Contacts,
-    ) -> Self {
+    pub(crate) fn new(metrics: &RaftMetrics, own: MemberId, now_ms: i64, contacts: &Contacts) -> Self {
         let replica = |member: MemberId| {
             let id = member.node_id;
             if member == own {
@@ -75,7 +69,7 @@ impl QuorumStatus {
             leader_epoch: i32::try_from(metrics.current_term).unwrap_or(i32::MAX),
             high_watermark: end_offset(metrics.last_applied.map(|log_id| log_id.index)),
             voters: membership.voter_ids().map(replica).collect(),
-            observers: membership.learner_ids().map(replica).collect(),
+            observers: membership.non_write_voter_ids().map(replica).collect(),
         }
     }
 

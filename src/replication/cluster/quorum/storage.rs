@@ -76,6 +76,10 @@ pub enum QuorumSlot {
     Witnessed = 10,
     /// Not empty from a start whose disk may have gone back, until the member has caught up with a leader.
     Unproven = 11,
+    /// The term that the member began when it last compared itself with the others. It has given up earlier promises.
+    ComparedIn = 12,
+    /// Not empty while the member knows that other voters have joined after the end of its log, and has not compared itself.
+    MissedGrowth = 13,
 }
 
 /// One change. The changes of a [`QuorumStorage::write`] take effect together, in order.

@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::broker_messages::{BrokerAnswer, BrokerRequest};
-use super::raft::Raft;
 use super::raft::log_store::LogStore;
 use super::raft::message::{Request, Response};
 use super::raft::network::Network;
+use super::raft::{Raft, WatchReceiver};
 use super::storage::{QuorumSlot, QuorumStorage, QuorumWrite};
 use crate::cluster::ClusterError;
 use crate::cluster::metadata::image::MetadataImage;
@@ -127,7 +127,7 @@ pub async fn catch_up<F: Future<Output = Option<i64>>>(
 ) {
     let unproven = &network.contacts.unproven;
     while unproven.is_own_disk() {
-        let leads = raft.server_metrics().borrow().current_leader == Some(network.member);
+        let leads = raft.server_metrics().borrow_watched().current_leader == Some(network.member);
         let offset = if leads { decide_here().await } else { offset_of_leader(&network, &raft).await };
         let Some(offset) = offset else {
             tokio::time::sleep(PAUSE).await;
@@ -143,7 +143,7 @@ pub async fn catch_up<F: Future<Output = Option<i64>>>(
 
 /// An offset after the leader's first entry. An older leader notes nothing, and is not asked.
 async fn offset_of_leader(network: &Network, raft: &Raft) -> Option<i64> {
-    let now = raft.server_metrics().borrow().clone();
+    let now = raft.server_metrics().borrow_watched().clone();
     let leader = now.current_leader.filter(|leader| network.contacts.format_of(leader.node_id) >= Some(SINCE))?;
     let address = &now.membership_config.membership().get_node(&leader)?.addr;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::contacts::Contacts;
-use super::raft::Raft;
+use super::raft::{Raft, WatchReceiver};
 use crate::cluster::metadata::format::{self, FIRST_VERSION, NEWEST_VERSION, TOO_OLD};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::record::Record;
@@ -57,7 +57,7 @@ pub fn advice(image: &MetadataImage) -> Option<String> {
 /// The first records of a new cluster, for controllers of different versions: the older ones must be able to read them.
 pub fn for_all_members(mut records: Vec<Record>, raft: &Raft, contacts: &Contacts) -> Vec<Record> {
     let metrics = raft.server_metrics();
-    let members = metrics.borrow().membership_config.clone();
+    let members = metrics.borrow_watched().membership_config.clone();
     // All have met before the quorum begins.
     let read = members.nodes().filter_map(|(member, _)| contacts.format_of(member.node_id));
     let common = read.min().unwrap_or(NEWEST_VERSION);

@@ -4,15 +4,15 @@
 //! Each message to a voter, and each answer, ends with a [`Testimony`]. It is read before the message takes effect. A
 //! voter that went back recovers in [`super::rollback`]. A broker registers as one that may lack records.
 
-use openraft::{BasicNode, LeaderId, RaftMetrics};
+use openraft::type_config::alias::WatchReceiverOf;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use super::raft::log_store::LogStore;
-use super::raft::{LogId, MemberId, Raft};
+use super::raft::{LeaderId, LogId, MemberId, QuorumTypes, Raft, RaftMetrics, WatchReceiver};
 use super::storage::{QuorumSlot, QuorumStorage};
 use crate::cluster::ClusterError;
 use crate::cluster::decide::losses::FoundDirectory;
@@ -27,7 +27,7 @@ const STORE_INTERVAL: Duration = Duration::from_millis(250);
 /// What a voter has on its disk for good: its vote, and an entry that this leader will not truncate. It never falls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Promise {
-    pub vote: LeaderId<MemberId>,
+    pub vote: LeaderId,
     pub log_id: Option<LogId>,
 }
 
@@ -50,21 +50,38 @@ struct Testimony {
 
 struct OwnVoter {
     member: MemberId,
-    metrics: watch::Receiver<RaftMetrics<MemberId, BasicNode>>,
+    metrics: WatchReceiverOf<QuorumTypes, RaftMetrics>,
     /// With the end of the log, which a leader may still truncate. So nobody is told of it.
     at_start: Promise,
     appended: Option<Promise>,
+    /// See [`QuorumSlot::ComparedIn`].
+    compared_in: u64,
 }
 
 impl OwnVoter {
     fn promise(&self) -> Promise {
-        let now = self.metrics.borrow();
+        let now = self.metrics.borrow_watched();
         let applied = Promise { vote: now.vote.leader_id, log_id: now.last_applied };
         self.appended.map_or(applied, |appended| appended.max(applied))
     }
 
     fn lacks(&self, (member, promise): &(MemberId, Promise)) -> bool {
-        *member == self.member && *promise > self.at_start.max(self.promise())
+        *member == self.member && (*promise > self.at_start.max(self.promise()) || self.lacks_as_only_voter(promise))
+    }
+
+    /// An only voter begins a new term at each start, so its term proves nothing. But nobody can shorten its log.
+    fn lacks_as_only_voter(&self, promise: &Promise) -> bool {
+        let now = self.metrics.borrow_watched();
+        let was_made_since = now.membership_config.log_id().is_some_and(|since| promise.vote >= since.leader_id);
+
+        now.membership_config.voter_ids().eq([self.member])
+            && was_made_since
+            && promise.vote.term > self.compared_in
+            && promise.log_id.map(|promised| promised.index) > now.last_log_index
+    }
+
+    fn is_only_voter(&self) -> bool {
+        self.metrics.borrow_watched().membership_config.voter_ids().eq([self.member])
     }
 }
 
@@ -112,11 +129,15 @@ impl Witness {
             Ok(None) => BTreeMap::new(),
             Err(error) => return Err(failed(&error)),
         };
-        let vote = raft.server_metrics().borrow().vote.leader_id;
-        let at_start = Promise { vote, log_id: raft.data_metrics().borrow().last_log };
+        let compared_in = match store.slot(QuorumSlot::ComparedIn).map_err(|error| failed(&error))? {
+            Some(bytes) => decode("the term of a comparison", &bytes).map_err(|error| failed(&error))?,
+            None => 0,
+        };
+        let vote = raft.server_metrics().borrow_watched().vote.leader_id;
+        let at_start = Promise { vote, log_id: raft.data_metrics().borrow_watched().last_log };
 
         let mut state = self.state.lock();
-        state.own = Some(OwnVoter { member, metrics: raft.metrics(), at_start, appended: None });
+        state.own = Some(OwnVoter { member, metrics: raft.metrics(), at_start, appended: None, compared_in });
         for (node, position) in stored {
             state.raise(node, position);
         }
@@ -177,12 +198,24 @@ impl Witness {
         }
     }
 
+    /// This voter has compared itself with the others, and has begun this term.
+    pub fn compared(&self, term: u64) {
+        if let Some(own) = &mut self.state.lock().own {
+            own.compared_in = term;
+        }
+    }
+
     /// What this voter has promised, if it does not have that any more.
     pub fn forgotten(&self) -> Option<Promise> {
         let state = self.state.lock();
         let own = state.own.as_ref()?;
         let told = state.furthest.get(&own.member.node_id)?.voter?;
         own.lacks(&told).then_some(told.1)
+    }
+
+    /// Whether this node needs nobody's vote to lead.
+    pub fn is_only_voter(&self) -> bool {
+        self.state.lock().own.as_ref().is_some_and(OwnVoter::is_only_voter)
     }
 
     pub fn reminded_by(&self) -> Option<MemberId> {

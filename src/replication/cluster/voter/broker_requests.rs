@@ -83,7 +83,7 @@ impl Voter {
                 Ok(noted.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::EndsNoted))
             }
             // Its answer would let the broker go on as leader of partitions. The next leader of the quorum may have others lead them.
-            BrokerRequest::Heartbeat(_) if !self.is_followed() => return BrokerAnswer::NotHere,
+            BrokerRequest::Heartbeat(_) if !self.has_quorum() => return BrokerAnswer::NotHere,
             BrokerRequest::Heartbeat(heartbeat) => {
                 // Before the decision waits for its turn: a busy leader must not fence brokers that are alive.
                 self.sessions.heard(heartbeat.id, heartbeat.offset);

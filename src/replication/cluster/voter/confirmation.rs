@@ -1,15 +1,32 @@
 //! How the quorum's leader makes sure that it still leads, and so has the newest metadata.
 
+use openraft::{Instant, LinearizerOption};
 use std::time::Duration;
 use tokio::time::sleep;
 
 use super::Voter;
+use crate::cluster::quorum::raft::WatchReceiver;
 use crate::cluster::{ClusterError, Decision, MetadataImage};
 
 /// Between two looks whether a majority has answered.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// A leader whom no majority has answered for this long may have a successor.
+const QUORUM_ANSWER: Duration = Duration::from_secs(1);
+
 impl Voter {
+    /// Whether this node leads the quorum, and no other one can lead it by now.
+    pub fn has_quorum(&self) -> bool {
+        if self.leads_alone() {
+            return true;
+        }
+
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow_watched();
+        now.current_leader == Some(self.network.member)
+            && now.last_quorum_acked.is_some_and(|acked_at| acked_at.elapsed() < QUORUM_ANSWER)
+    }
+
     /// As [`Self::propose`]. But "there is nothing to do" also needs the majority: a leader that is cut off would
     /// acknowledge the undoing of a change that it has never seen.
     ///
@@ -31,20 +48,12 @@ impl Voter {
     /// # Errors
     /// Another node leads, or the majority is missing.
     pub async fn confirm_leadership(&self) -> Result<(), ClusterError> {
-        let mut metrics = self.raft.metrics();
         let confirmed = async {
-            while !self.leads_alone() {
-                // Makes Raft renew its metrics, which may be from before a pause of the process.
-                metrics.mark_unchanged();
-                self.raft.trigger().heartbeat().await.map_err(|_| ClusterError::Closed)?;
-                metrics.changed().await.map_err(|_| ClusterError::Closed)?;
-
-                let leader = metrics.borrow().current_leader;
+            while !self.has_quorum() {
+                self.health().map_err(|_| ClusterError::Closed)?;
+                let leader = self.raft.metrics().borrow_watched().current_leader;
                 if leader != Some(self.network.member) {
                     return Err(ClusterError::NotLeader { leader: leader.map(|member| member.node_id) });
-                }
-                if self.has_quorum() {
-                    break;
                 }
                 sleep(PAUSE).await;
             }
@@ -58,10 +67,11 @@ impl Voter {
         }
     }
 
-    /// The offset of the newest metadata, if a majority follows this node now. After a pause of the process, Raft's
-    /// metrics still say what was true before it.
+    /// The offset of the newest metadata, if a majority answers a new heartbeat of this node.
     pub async fn confirmed_offset(&self) -> Option<i64> {
-        self.raft.ensure_linearizable().await.ok()?;
+        let new_heartbeat = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(QUORUM_ANSWER);
+        let confirmed = self.raft.get_read_linearizer(new_heartbeat).await.ok()?;
+        confirmed.await_ready(&self.raft).await.ok()?;
         Some(self.image().offset())
     }
 
@@ -73,28 +83,5 @@ impl Voter {
         }
         // Other nodes can get a committed entry before this one has published it.
         self.confirmed_offset().await.is_some_and(|newest| offset > newest)
-    }
-
-    /// As [`Self::confirmed_offset`], but waits for Raft's next heartbeats. For regular use: a check of its own makes
-    /// openraft log an error for each voter that is down.
-    pub async fn offset_after_heartbeat(&self) -> Option<i64> {
-        let began = tokio::time::Instant::now();
-        let mut metrics = self.raft.metrics();
-        let last_index = metrics.borrow().last_log_index;
-        loop {
-            // Before the report is made, so that a pause of the process cannot make an old answer look new.
-            let waited_ms = began.elapsed().as_millis();
-            metrics.mark_unchanged();
-            metrics.changed().await.ok()?;
-
-            let now = metrics.borrow();
-            if now.current_leader != Some(self.network.member) {
-                return None;
-            }
-            let is_followed = now.millis_since_quorum_ack.is_some_and(|ms| u128::from(ms) < waited_ms);
-            if is_followed && now.last_applied.map(|id| id.index) >= last_index {
-                return Some(self.image().offset());
-            }
-        }
     }
 }

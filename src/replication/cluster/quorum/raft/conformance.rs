@@ -1,12 +1,12 @@
 //! openraft's own suite for log stores and state machines, on memory and on disk.
 
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::testing::log::{StoreBuilder, Suite};
 use std::sync::Arc;
 
 use super::log_store::LogStore;
 use super::snapshot::Snapshots;
 use super::state_machine::StateMachine;
-use super::{MemberId, QuorumTypes, StorageError};
+use super::{MemberId, QuorumTypes};
 use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::quorum::storage::{DiskQuorumStore, MemoryQuorumStore, QuorumStorage};
 
@@ -17,21 +17,23 @@ impl From<u64> for MemberId {
     }
 }
 
+type StorageError = openraft::StorageError<QuorumTypes>;
+
 struct OnMemory;
 struct OnDisk;
 
-fn build(store: Arc<dyn QuorumStorage>) -> Result<(LogStore, StateMachine), StorageError> {
+fn build(store: Arc<dyn QuorumStorage>) -> (LogStore, StateMachine) {
     // The suite purges entries without a snapshot.
     let (_, all_saved) = tokio::sync::watch::channel(u64::MAX);
-    Ok((
-        LogStore::open(store.clone(), all_saved)?,
-        StateMachine::open(Snapshots::new(store), Publisher::new(), Arc::default())?,
-    ))
+    (
+        LogStore::open(store.clone(), all_saved).unwrap(),
+        StateMachine::open(Snapshots::new(store), Publisher::new(), Arc::default()).unwrap(),
+    )
 }
 
 impl StoreBuilder<QuorumTypes, LogStore, StateMachine> for OnMemory {
     async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError> {
-        let (log, machine) = build(Arc::new(MemoryQuorumStore::default()))?;
+        let (log, machine) = build(Arc::new(MemoryQuorumStore::default()));
         Ok(((), log, machine))
     }
 }
@@ -39,17 +41,17 @@ impl StoreBuilder<QuorumTypes, LogStore, StateMachine> for OnMemory {
 impl StoreBuilder<QuorumTypes, LogStore, StateMachine, tempfile::TempDir> for OnDisk {
     async fn build(&self) -> Result<(tempfile::TempDir, LogStore, StateMachine), StorageError> {
         let folder = tempfile::tempdir().unwrap();
-        let (log, machine) = build(Arc::new(DiskQuorumStore::open(folder.path()).unwrap()))?;
+        let (log, machine) = build(Arc::new(DiskQuorumStore::open(folder.path()).unwrap()));
         Ok((folder, log, machine))
     }
 }
 
-#[test]
-fn memory_conforms() {
-    Suite::test_all(OnMemory).unwrap();
+#[tokio::test(flavor = "multi_thread")]
+async fn memory_conforms() {
+    Suite::test_all(OnMemory).await.unwrap();
 }
 
-#[test]
-fn disk_conforms() {
-    Suite::test_all(OnDisk).unwrap();
+#[tokio::test(flavor = "multi_thread")]
+async fn disk_conforms() {
+    Suite::test_all(OnDisk).await.unwrap();
 }

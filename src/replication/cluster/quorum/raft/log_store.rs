@@ -1,11 +1,14 @@
 //! Raft's log and vote on the quorum store.
 //!
-//! All writes go through one thread in the order in which Raft asked for them; appends that wait together are synced together. Entries are readable as soon
-//! as `append` returns, from memory until they are on disk. Never tells Raft that something is durable before it is, and never lets go of an entry before a
-//! snapshot that holds it is on disk.
+//! All writes go through one thread in the order in which Raft asked for them. Never lets go of an entry before a snapshot
+//! that holds it is on disk.
+//!
+//! `append` returns only when its entries are on disk, although openraft would not wait. So a voter never sends or applies
+//! an entry that a power failure could take from it, which its promises rely on (`witness.rs`). And a leader whose disk hangs
+//! sends no heartbeats, so the others elect another one.
 
-use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
-use openraft::{AnyError, ErrorSubject, ErrorVerb, RaftLogReader, StorageIOError, Vote};
+use openraft::RaftLogReader;
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -14,8 +17,8 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, mpsc};
 use tokio::sync::{oneshot, watch};
 
-use super::{Entry, LogId, MemberId, QuorumTypes, StorageError, version_of};
-use crate::cluster::metadata::format::{EncodeError, decode, encode, encode_as};
+use super::{Entry, LogId, QuorumTypes, Vote, version_of};
+use crate::cluster::metadata::format::{decode, encode, encode_as};
 use crate::cluster::quorum::storage::{QuorumSlot, QuorumStorage, QuorumStoreError, QuorumWrite};
 use crate::store::Durability;
 use crate::types::blocking::may_block;
@@ -43,30 +46,17 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// The newest entries, with their stored length; always those that are not on disk yet.
+    /// The newest entries, with their stored length. They are on disk, too.
     recent: BTreeMap<u64, (Entry, usize)>,
     last: Option<LogId>,
     purged: Option<LogId>,
 }
 
-enum Done {
-    Appended { flushed: LogFlushed<QuorumTypes>, last_index: u64 },
-    Written(oneshot::Sender<Result<(), QuorumStoreError>>),
-    Nothing,
-}
-
 struct Job {
     writes: Vec<QuorumWrite>,
     durability: Durability,
-    done: Done,
-}
-
-fn error(subject: ErrorSubject<MemberId>, verb: ErrorVerb, cause: impl std::error::Error + 'static) -> StorageError {
-    StorageError::from(StorageIOError::new(subject, verb, AnyError::new(&cause)))
-}
-
-fn read_error(cause: impl std::error::Error + 'static) -> StorageError {
-    error(ErrorSubject::Logs, ErrorVerb::Read, cause)
+    /// `None` if nobody waits.
+    done: Option<oneshot::Sender<Result<(), QuorumStoreError>>>,
 }
 
 impl LogStore {
@@ -74,10 +64,10 @@ impl LogStore {
     ///
     /// # Errors
     /// When the store cannot be read or holds what this build does not know.
-    pub fn open(store: Arc<dyn QuorumStorage>, saved: watch::Receiver<u64>) -> Result<Self, StorageError> {
+    pub fn open(store: Arc<dyn QuorumStorage>, saved: watch::Receiver<u64>) -> io::Result<Self> {
         let purged = read_slot(&*store, QuorumSlot::Purged)?;
-        let last = match store.last_entry().map_err(read_error)? {
-            Some((_, bytes)) => Some(decode::<Entry>("a log entry", &bytes).map_err(read_error)?.log_id),
+        let last = match store.last_entry().map_err(io::Error::other)? {
+            Some((_, bytes)) => Some(decode::<Entry>("a log entry", &bytes).map_err(io::Error::other)?.log_id),
             None => purged,
         };
         let state = Mutex::new(State { recent: BTreeMap::new(), last, purged });
@@ -86,56 +76,43 @@ impl LogStore {
         }
         let (jobs, queue) = mpsc::channel::<Job>();
         let shared = Arc::new(Shared { store: store.clone(), state, writer: Some(jobs), saved });
-        let weak = Arc::downgrade(&shared);
-        std::thread::Builder::new()
-            .name("quorum-log".to_owned())
-            .spawn(move || {
-                while let Ok(first) = queue.recv() {
-                    let flushed = write(&*store, std::iter::once(first).chain(queue.try_iter()));
-                    if let (Some(flushed), Some(shared)) = (flushed, weak.upgrade()) {
-                        shared.state.lock().forget(flushed);
-                    }
-                }
-            })
-            .map_err(|cause| error(ErrorSubject::Store, ErrorVerb::Write, cause))?;
+        std::thread::Builder::new().name("quorum-log".to_owned()).spawn(move || {
+            while let Ok(first) = queue.recv() {
+                write(&*store, std::iter::once(first).chain(queue.try_iter()));
+            }
+        })?;
         Ok(Self { shared })
     }
 
-    async fn write(&self, subject: ErrorSubject<MemberId>, writes: Vec<QuorumWrite>) -> Result<(), StorageError> {
+    async fn write(&self, writes: Vec<QuorumWrite>) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
-        self.begin(Job { writes, durability: Durability::Synced, done: Done::Written(sender) })
-            .map_err(|gone| error(subject.clone(), ErrorVerb::Write, gone))?;
-        receiver
-            .await
-            .map_err(|_| error(subject.clone(), ErrorVerb::Write, writer_is_gone()))?
-            .map_err(|cause| error(subject, ErrorVerb::Write, cause))
+        self.begin(Job { writes, durability: Durability::Synced, done: Some(sender) })?;
+        receiver.await.map_err(|_| writer_is_gone())?.map_err(io::Error::other)
     }
 
     /// Queues a write for which nobody waits.
     pub fn note(&self, slot: QuorumSlot, bytes: Vec<u8>) {
         let writes = vec![QuorumWrite::Slot(slot, bytes)];
         // A writer that is gone is told by the next append.
-        let _ = self.begin(Job { writes, durability: Durability::Written, done: Done::Nothing });
+        let _ = self.begin(Job { writes, durability: Durability::Written, done: None });
     }
 
     fn begin(&self, job: Job) -> Result<(), io::Error> {
         match &self.shared.writer {
             Some(writer) => writer.send(job).map_err(|_| writer_is_gone()),
             None => {
-                if let Some(flushed) = write(&*self.shared.store, std::iter::once(job)) {
-                    self.shared.state.lock().forget(flushed);
-                }
+                write(&*self.shared.store, std::iter::once(job));
                 Ok(())
             }
         }
     }
 
     /// The entries from `from` on, up to `end` (exclusive): at least the first one, and more as long as they are within `max_bytes`.
-    fn read(&self, from: u64, end: u64, max_bytes: usize) -> Result<Vec<Entry>, StorageError> {
+    fn read(&self, from: u64, end: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
         if from >= end {
             return Ok(Vec::new());
         }
-        // Entries leave memory only after they are on disk, so memory is asked first and the disk for what lies before it.
+        // Memory is asked first, and the disk for what lies before it.
         let recent: Vec<(Entry, usize)> =
             self.shared.state.lock().recent.range(from..end).map(|(_, entry)| entry.clone()).collect();
         let first_recent = recent.first().map_or(end, |(entry, _)| entry.log_id.index);
@@ -143,10 +120,10 @@ impl LogStore {
         let mut bytes = 0;
         if from < first_recent {
             for (_, stored) in
-                may_block(|| self.shared.store.entries(from, first_recent, max_bytes)).map_err(read_error)?
+                may_block(|| self.shared.store.entries(from, first_recent, max_bytes)).map_err(io::Error::other)?
             {
                 bytes += stored.len();
-                entries.push(decode::<Entry>("a log entry", &stored).map_err(read_error)?);
+                entries.push(decode::<Entry>("a log entry", &stored).map_err(io::Error::other)?);
             }
             if entries.last().is_some_and(|last| last.log_id.index + 1 < first_recent) {
                 return Ok(entries);
@@ -163,26 +140,9 @@ impl LogStore {
     }
 }
 
-impl State {
-    /// Lets go of old entries that are on disk, which those up to `flushed` are.
-    fn forget(&mut self, flushed: u64) {
-        while self.recent.len() > RECENT_ENTRIES {
-            match self.recent.first_entry() {
-                Some(entry) if *entry.key() <= flushed => {
-                    entry.remove();
-                }
-                _ => break,
-            }
-        }
-    }
-}
-
-fn read_slot<T: serde::de::DeserializeOwned>(
-    store: &dyn QuorumStorage,
-    slot: QuorumSlot,
-) -> Result<Option<T>, StorageError> {
-    match store.slot(slot).map_err(read_error)? {
-        Some(bytes) => decode("a marker", &bytes).map(Some).map_err(read_error),
+fn read_slot<T: serde::de::DeserializeOwned>(store: &dyn QuorumStorage, slot: QuorumSlot) -> io::Result<Option<T>> {
+    match store.slot(slot).map_err(io::Error::other)? {
+        Some(bytes) => decode("a marker", &bytes).map(Some).map_err(io::Error::other),
         None => Ok(None),
     }
 }
@@ -191,43 +151,31 @@ fn writer_is_gone() -> io::Error {
     io::Error::other("the quorum log's writer is gone")
 }
 
-/// Writes what is queued with one sync, tells each who waits, and returns the index up to which entries are on disk now.
-fn write(store: &dyn QuorumStorage, jobs: impl Iterator<Item = Job>) -> Option<u64> {
+/// Writes what is queued with one sync, and tells each who waits.
+fn write(store: &dyn QuorumStorage, jobs: impl Iterator<Item = Job>) {
     let mut writes = Vec::new();
-    let mut done = Vec::new();
+    let mut waiting = Vec::new();
     let mut durability = Durability::Written;
     for job in jobs {
         writes.extend(job.writes);
-        done.push(job.done);
+        waiting.extend(job.done);
         if job.durability == Durability::Synced {
             durability = Durability::Synced;
         }
     }
+
     let result = store.write(writes, durability);
-    let mut flushed = None;
-    for done in done {
-        match done {
-            Done::Appended { flushed: callback, last_index } => {
-                if result.is_ok() {
-                    flushed = Some(last_index);
-                }
-                callback.log_io_completed(result.clone().map_err(io::Error::other));
-            }
-            Done::Written(sender) => {
-                // Nobody waits any more when Raft was shut down.
-                let _ = sender.send(result.clone());
-            }
-            Done::Nothing => {}
-        }
+    for sender in waiting {
+        // Nobody waits any more when Raft was shut down.
+        let _ = sender.send(result.clone());
     }
-    flushed
 }
 
 impl RaftLogReader<QuorumTypes> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let from = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index.saturating_add(1),
@@ -241,15 +189,19 @@ impl RaftLogReader<QuorumTypes> for LogStore {
         self.read(from, end, usize::MAX)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.read(start, end, APPEND_BYTES)
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        read_slot(&*self.shared.store, QuorumSlot::Vote)
     }
 }
 
 impl RaftLogStorage<QuorumTypes> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<QuorumTypes>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<QuorumTypes>> {
         let state = self.shared.state.lock();
         Ok(LogState { last_purged_log_id: state.purged, last_log_id: state.last })
     }
@@ -258,72 +210,67 @@ impl RaftLogStorage<QuorumTypes> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<MemberId>) -> Result<(), StorageError> {
-        let bytes = encode(vote).map_err(|cause| error(ErrorSubject::Vote, ErrorVerb::Write, cause))?;
-        self.write(ErrorSubject::Vote, vec![QuorumWrite::Slot(QuorumSlot::Vote, bytes)]).await
-    }
-
-    async fn read_vote(&mut self) -> Result<Option<Vote<MemberId>>, StorageError> {
-        read_slot(&*self.shared.store, QuorumSlot::Vote)
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        let bytes = encode(vote).map_err(io::Error::other)?;
+        self.write(vec![QuorumWrite::Slot(QuorumSlot::Vote, bytes)]).await
     }
 
     /// Not synced: it only saves a restarted follower from waiting for its leader to apply what was committed.
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        let bytes = encode(&committed).map_err(|cause| error(ErrorSubject::Logs, ErrorVerb::Write, cause))?;
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        let bytes = encode(&committed).map_err(io::Error::other)?;
         self.note(QuorumSlot::Committed, bytes);
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         read_slot::<Option<LogId>>(&*self.shared.store, QuorumSlot::Committed).map(Option::flatten)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<QuorumTypes>) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<QuorumTypes>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let failed = |cause: EncodeError| error(ErrorSubject::Logs, ErrorVerb::Write, cause);
         let mut writes = Vec::new();
-        let mut last_index = 0;
+        let mut appended = Vec::new();
         for entry in entries {
-            last_index = entry.log_id.index;
-            let stored = encode_as(version_of(&entry), &entry).map_err(failed)?;
-            let length = stored.len();
-            writes.push(QuorumWrite::Append { index: last_index, entry: stored });
-            let mut state = self.shared.state.lock();
-            state.last = Some(entry.log_id);
-            state.recent.insert(last_index, (entry, length));
+            let stored = encode_as(version_of(&entry), &entry).map_err(io::Error::other)?;
+            let index = entry.log_id.index;
+            appended.push((entry, stored.len()));
+            writes.push(QuorumWrite::Append { index, entry: stored });
         }
-        let job =
-            Job { writes, durability: Durability::Synced, done: Done::Appended { flushed: callback, last_index } };
-        self.begin(job).map_err(|gone| error(ErrorSubject::Logs, ErrorVerb::Write, gone))
+        self.write(writes).await?;
+
+        let mut state = self.shared.state.lock();
+        for (entry, length) in appended {
+            state.last = Some(entry.log_id);
+            state.recent.insert(entry.log_id.index, (entry, length));
+        }
+        while state.recent.len() > RECENT_ENTRIES {
+            state.recent.pop_first();
+        }
+        drop(state);
+
+        flushed.io_completed(Ok(()));
+        Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let last = match log_id.index.checked_sub(1) {
-            Some(index) => self.read(index, log_id.index, usize::MAX)?.first().map(|entry| entry.log_id),
-            None => None,
-        };
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let first_removed = last.map_or(0, |last| last.index + 1);
         {
             let mut state = self.shared.state.lock();
-            state.recent.split_off(&log_id.index);
-            state.last = last.or(state.purged);
+            state.recent.split_off(&first_removed);
+            state.last = state.last.filter(|own| own.index < first_removed).or(last).or(state.purged);
         }
-        self.write(ErrorSubject::Log(log_id), vec![QuorumWrite::TruncateFrom(log_id.index)]).await
+        self.write(vec![QuorumWrite::TruncateFrom(first_removed)]).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let bytes = encode(&log_id).map_err(|cause| error(ErrorSubject::Log(log_id), ErrorVerb::Write, cause))?;
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+        let bytes = encode(&log_id).map_err(io::Error::other)?;
         // A snapshot that came from the leader is on its way to disk still when openraft has the entries removed that it stands for.
         let mut saved = self.shared.saved.clone();
-        let failed = |cause| error(ErrorSubject::Log(log_id), ErrorVerb::Delete, cause);
-        saved.wait_for(|saved| *saved > log_id.index).await.map_err(failed)?;
-        self.write(
-            ErrorSubject::Log(log_id),
-            vec![QuorumWrite::PurgeTo(log_id.index), QuorumWrite::Slot(QuorumSlot::Purged, bytes)],
-        )
-        .await?;
+        saved.wait_for(|saved| *saved > log_id.index).await.map_err(io::Error::other)?;
+        self.write(vec![QuorumWrite::PurgeTo(log_id.index), QuorumWrite::Slot(QuorumSlot::Purged, bytes)]).await?;
         let mut state = self.shared.state.lock();
         state.recent = state.recent.split_off(&log_id.index.saturating_add(1));
         state.purged = Some(log_id);

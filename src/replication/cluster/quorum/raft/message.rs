@@ -2,18 +2,15 @@
 //!
 //! Every message says which cluster and which member it is from, and for whom it is meant: an address may belong to somebody else by now.
 
-use openraft::error::{InstallSnapshotError, RaftError};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
-    VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
-use super::{LogId, MemberId, QuorumTypes, version_of};
+use super::rpc::{Appended, Candidacy, Failure, SnapshotChunk};
+use super::{LogId, MemberId, QuorumTypes, Vote, version_of};
 use crate::cluster::metadata::format::{
     EncodeError, FIRST_VERSION, FormatError, NEWEST_VERSION, decode_first, encode_as,
 };
@@ -80,8 +77,8 @@ pub fn split_sender(rest: &[u8]) -> (Option<Uuid>, &[u8]) {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
     Append(AppendEntriesRequest<QuorumTypes>),
-    Vote(VoteRequest<MemberId>),
-    InstallSnapshot(InstallSnapshotRequest<QuorumTypes>),
+    Vote(Candidacy),
+    InstallSnapshot(SnapshotChunk),
     /// How somebody stands who may have to elect a leader. Changes nothing.
     Canvass,
     /// Who somebody is, from one that is not in a quorum yet.
@@ -120,7 +117,7 @@ impl Request {
     pub fn since(&self) -> u8 {
         match self {
             Self::Append(request) => request.entries.iter().map(version_of).max().unwrap_or(FIRST_VERSION),
-            Self::InstallSnapshot(piece) if piece.offset == 0 => version_of_snapshot(&piece.data),
+            Self::InstallSnapshot(chunk) if chunk.offset == 0 => version_of_snapshot(&chunk.data),
             Self::Broker(request) => request.since(),
             Self::Inheritance => 6,
             Self::HasForgotten => 7,
@@ -140,9 +137,9 @@ impl Request {
 /// The answer to the request of the same name. Append only.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Response {
-    Append(Result<AppendEntriesResponse<MemberId>, RaftError<MemberId>>),
-    Vote(Result<VoteResponse<MemberId>, RaftError<MemberId>>),
-    InstallSnapshot(Result<InstallSnapshotResponse<MemberId>, RaftError<MemberId, InstallSnapshotError>>),
+    Append(Result<Appended, Failure>),
+    Vote(Result<VoteResponse<QuorumTypes>, Failure>),
+    InstallSnapshot(Result<Vote, Failure>),
     Canvass(Standing),
     Meet(Introduction),
     Pull(Pulled),
@@ -155,7 +152,7 @@ pub enum Response {
     },
     Inheritance(Option<Arc<Inheritance>>),
     /// A granted vote, from a voter whose disk may have gone back.
-    UnprovenVote(VoteResponse<MemberId>),
+    UnprovenVote(VoteResponse<QuorumTypes>),
     HasForgotten(bool),
     MissesPulse(bool),
 }

@@ -4,16 +4,20 @@
 
 #[cfg(test)]
 mod conformance;
+pub mod lease;
 pub mod log_store;
 pub mod message;
 pub mod network;
-pub mod patience;
+pub mod rpc;
+pub mod runtime;
 pub mod snapshot;
 pub mod state_machine;
+pub mod transfer;
 
-use openraft::EntryPayload;
+pub use openraft::async_runtime::WatchReceiver;
+use openraft::type_config::alias;
+use openraft::{BasicNode, EntryPayload};
 use serde::{Deserialize, Deserializer, Serialize};
-use std::io::Cursor;
 use uuid::Uuid;
 
 use crate::cluster::metadata::format::FIRST_VERSION;
@@ -84,15 +88,16 @@ openraft::declare_raft_types!(
         D = Command,
         R = Applied,
         NodeId = MemberId,
-        Node = openraft::BasicNode,
-        Entry = openraft::Entry<QuorumTypes>,
-        SnapshotData = Cursor<Vec<u8>>,
-        AsyncRuntime = patience::PatientRuntime,
+        Node = BasicNode,
+        AsyncRuntime = runtime::VitalRuntime,
 );
 
-pub type Raft = openraft::Raft<QuorumTypes>;
-pub type Entry = openraft::Entry<QuorumTypes>;
-pub type LogId = openraft::LogId<MemberId>;
-pub type Membership = openraft::StoredMembership<MemberId, openraft::BasicNode>;
-pub type StorageError = openraft::StorageError<MemberId>;
-pub type SnapshotMeta = openraft::SnapshotMeta<MemberId, openraft::BasicNode>;
+pub type Raft = openraft::Raft<QuorumTypes, state_machine::StateMachine>;
+pub type RaftMetrics = openraft::RaftMetrics<QuorumTypes>;
+pub type Entry = alias::EntryOf<QuorumTypes>;
+pub type LeaderId = alias::LeaderIdOf<QuorumTypes>;
+pub type LogId = alias::LogIdOf<QuorumTypes>;
+pub type Vote = alias::VoteOf<QuorumTypes>;
+pub type Membership = alias::StoredMembershipOf<QuorumTypes>;
+pub type SnapshotMeta = alias::SnapshotMetaOf<QuorumTypes>;
+pub type Snapshot = alias::SnapshotOf<QuorumTypes, Vec<u8>>;

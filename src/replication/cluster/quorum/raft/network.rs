@@ -3,13 +3,10 @@
 //! Says nothing about sockets: a transport is handed in. It may lose, delay and repeat; Raft copes.
 
 use bytes::Bytes;
-use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
-    VoteResponse,
-};
-use openraft::{AnyError, BasicNode};
+use openraft::BasicNode;
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
@@ -18,7 +15,8 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::message::{self, Message, Refusal, Request, Response};
-use super::{MemberId, QuorumTypes};
+use super::rpc::Candidacy;
+use super::{MemberId, QuorumTypes, Snapshot, Vote, transfer};
 use crate::cluster::quorum::addresses::Addresses;
 use crate::cluster::quorum::broker_messages::BrokerAnswer;
 use crate::cluster::quorum::contacts::Contacts;
@@ -34,7 +32,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(320);
 /// for him; one that is only late is sent again, which costs nothing.
 const APPEND_PATIENCE: Duration = Duration::from_millis(400);
 
-/// How long a piece of a snapshot may take: with the last one the member installs the whole. A pull may bring a whole image.
+/// How long a chunk of a snapshot may take: with the last one the member installs the whole. A pull may bring a whole image.
 const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -247,59 +245,89 @@ pub struct Peer {
     network: Network,
 }
 
-type CallError<E> = RPCError<MemberId, BasicNode, E>;
+/// openraft pauses before it repeats a call that has failed in this way.
+type CallError = Unreachable<QuorumTypes>;
 
 impl Peer {
-    async fn call<E: std::error::Error>(&self, request: Request) -> Result<Response, CallError<E>> {
+    async fn call(&self, request: Request) -> Result<Response, CallError> {
         let asked = self.network.ask(self.member.node_id, &self.address, Some(self.member), request);
-        asked.await.map_err(|error| match error {
-            TransportError::Unreachable { .. } | TransportError::Refused { .. } => {
-                RPCError::Unreachable(Unreachable::new(&error))
+        asked.await.map_err(|error| Unreachable::new(&error))
+    }
+
+    /// Sends entries or a snapshot, unless this node went back in time. An only voter is elected without anybody's vote.
+    /// So it hears a member first, whose answer may say so ([`witness`]). Its new term would depose the real leader.
+    async fn lead(&self, request: Request) -> Result<Response, CallError> {
+        let contacts = &self.network.contacts;
+        if contacts.last_answer_ms(self.member).is_none() && contacts.witness.is_only_voter() {
+            self.call(Request::Canvass).await?;
+        }
+        if contacts.witness.forgotten().is_some() {
+            return Err(Unreachable::from_string("this node went back in time"));
+        }
+        self.call(request).await
+    }
+
+    async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote, CallError> {
+        let mut their_vote = vote;
+        for chunk in transfer::chunks(vote, &snapshot) {
+            their_vote = match self.lead(Request::InstallSnapshot(chunk)).await? {
+                Response::InstallSnapshot(result) => result.map_err(|failure| Unreachable::new(&failure))?,
+                other => return Err(self.wrong(&other)),
+            };
+            if their_vote > vote {
+                break;
             }
-            TransportError::WrongAnswer { .. } => RPCError::Network(NetworkError::new(&error)),
-        })
+        }
+        Ok(their_vote)
     }
 
-    fn remote<T, E: std::error::Error>(&self, result: Result<T, E>) -> Result<T, CallError<E>> {
-        result.map_err(|error| RPCError::RemoteError(RemoteError::new(self.member, error)))
-    }
-
-    fn wrong<E: std::error::Error>(&self, got: &Response) -> CallError<E> {
-        let (node, address) = (self.member.node_id, self.address.clone());
-        let error = TransportError::WrongAnswer { node, address, what: got.name().to_owned() };
-        RPCError::Network(NetworkError::new(&AnyError::new(&error)))
+    fn wrong(&self, got: &Response) -> CallError {
+        Unreachable::new(&wrong(self.member.node_id, &self.address, got.name().to_owned()))
     }
 }
 
-impl RaftNetwork<QuorumTypes> for Peer {
+impl RaftNetworkV2<QuorumTypes> for Peer {
+    type SnapshotData = Vec<u8>;
+
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<QuorumTypes>,
+        request: AppendEntriesRequest<QuorumTypes>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<MemberId>, CallError<RaftError<MemberId>>> {
-        match self.call(Request::Append(rpc)).await? {
-            Response::Append(result) => self.remote(result),
-            other => Err(self.wrong(&other)),
-        }
+    ) -> Result<AppendResult<QuorumTypes>, RPCError<QuorumTypes>> {
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
+
+        let response = self.lead(Request::Append(request)).await?;
+        let result = match &response {
+            Response::Append(Ok(appended)) => appended.into_result(previous, last),
+            Response::Append(Err(failure)) => return Err(Unreachable::new(failure).into()),
+            _ => None,
+        };
+        result.ok_or_else(|| self.wrong(&response).into())
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        rpc: InstallSnapshotRequest<QuorumTypes>,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
-    ) -> Result<InstallSnapshotResponse<MemberId>, CallError<RaftError<MemberId, InstallSnapshotError>>> {
-        match self.call(Request::InstallSnapshot(rpc)).await? {
-            Response::InstallSnapshot(result) => self.remote(result),
-            other => Err(self.wrong(&other)),
+    ) -> Result<SnapshotResponse<QuorumTypes>, StreamingError<QuorumTypes>> {
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            their_vote = self.send_snapshot(vote, snapshot) => Ok(SnapshotResponse::new(their_vote?)),
         }
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<MemberId>,
+        request: VoteRequest<QuorumTypes>,
         _: RPCOption,
-    ) -> Result<VoteResponse<MemberId>, CallError<RaftError<MemberId>>> {
-        match self.call(Request::Vote(rpc)).await? {
+    ) -> Result<VoteResponse<QuorumTypes>, RPCError<QuorumTypes>> {
+        let candidacy = Candidacy { vote: request.vote, last_log_id: request.last_log_id };
+
+        match self.call(Request::Vote(candidacy)).await? {
             Response::UnprovenVote(granted) => {
                 self.network.contacts.unproven.note_vote(granted.vote.leader_id.term);
                 Ok(granted)
@@ -308,13 +336,13 @@ impl RaftNetwork<QuorumTypes> for Peer {
                 if !result.as_ref().is_ok_and(|vote| vote.vote_granted) {
                     self.network.contacts.refused_vote();
                 }
-                self.remote(result)
+                result.map_err(|failure| Unreachable::new(&failure).into())
             }
-            other => Err(self.wrong(&other)),
+            other => Err(self.wrong(&other).into()),
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::successors(Some(FIRST_PAUSE), |pause| Some((*pause * 2).min(LONGEST_PAUSE))))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::successors(Some(FIRST_PAUSE), |pause| Some((*pause * 2).min(LONGEST_PAUSE)))))
     }
 }

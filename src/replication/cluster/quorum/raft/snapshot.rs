@@ -1,19 +1,40 @@
 //! Snapshots of the metadata image: built beside the running state machine from an immutable image, kept in the quorum store.
 
-use openraft::{AnyError, ErrorSubject, ErrorVerb, RaftSnapshotBuilder, Snapshot, StorageIOError};
+use openraft::RaftSnapshotBuilder;
 use parking_lot::Mutex;
-use std::io::Cursor;
+use serde::{Deserialize, Serialize};
+use std::io;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-use super::{LogId, Membership, QuorumTypes, SnapshotMeta, StorageError};
+use super::{LogId, Membership, QuorumTypes, Snapshot, SnapshotMeta};
 use crate::cluster::metadata::format::{decode, encode};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::quorum::storage::{QuorumStorage, QuorumWrite};
 use crate::store::Durability;
 
-pub(super) fn error(verb: ErrorVerb, cause: impl std::error::Error + 'static) -> StorageError {
-    StorageError::from(StorageIOError::new(ErrorSubject::Snapshot(None), verb, AnyError::new(&cause)))
+/// What is stored and sent with a snapshot's bytes. The order of the fields is part of the format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SnapshotDescription {
+    pub last_log_id: Option<LogId>,
+    pub last_membership: Membership,
+    /// Tells the chunks of two snapshots apart.
+    #[serde(rename = "snapshot_id")]
+    pub id: String,
+}
+
+impl SnapshotDescription {
+    pub fn new(meta: &SnapshotMeta, size_bytes: usize) -> Self {
+        let id = match meta.last_log_id {
+            Some(last) => format!("{}-{}-{size_bytes}", last.leader_id.term, last.index),
+            None => "empty".to_owned(),
+        };
+        Self { last_log_id: meta.last_log_id, last_membership: meta.last_membership.clone(), id }
+    }
+
+    pub fn meta(self) -> SnapshotMeta {
+        SnapshotMeta { last_log_id: self.last_log_id, last_membership: self.last_membership }
+    }
 }
 
 /// Where snapshots are kept.
@@ -39,28 +60,24 @@ pub struct SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<QuorumTypes> for SnapshotBuilder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<QuorumTypes>, StorageError> {
-        let snapshot_id = match &self.last_applied {
-            Some(id) => format!("{}-{}-{}", id.leader_id.term, id.index, self.image.offset()),
-            None => "empty".to_owned(),
-        };
-        let meta = SnapshotMeta {
-            last_log_id: self.last_applied,
-            last_membership: self.membership.clone(),
-            snapshot_id: snapshot_id.clone(),
-        };
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let meta = SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
         let image = self.image.clone();
         let snapshots = self.snapshots.clone();
         let saved = meta.clone();
-        let bytes = crate::types::task::spawn_blocking(move || -> Result<Vec<u8>, StorageError> {
-            let bytes = image.to_bytes().map_err(|cause| error(ErrorVerb::Write, cause))?;
+        let bytes = crate::types::task::spawn_blocking(move || -> io::Result<Vec<u8>> {
+            let bytes = image.to_bytes().map_err(io::Error::other)?;
             snapshots.save(&saved, bytes.clone())?;
             Ok(bytes)
         })
         .await
-        .map_err(|cause| error(ErrorVerb::Write, cause))??;
-        tracing::info!(snapshot = snapshot_id, bytes = bytes.len(), "saved a snapshot of the metadata");
-        Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) })
+        .map_err(io::Error::other)??;
+
+        let snapshot = SnapshotDescription::new(&meta, bytes.len()).id;
+        tracing::info!(snapshot, bytes = bytes.len(), "saved a snapshot of the metadata");
+        Ok(Snapshot { meta, snapshot: bytes })
     }
 }
 
@@ -80,34 +97,35 @@ impl Snapshots {
     }
 
     /// Makes this the stored snapshot, unless that is newer: the log may be purged up to there. Blocking.
-    pub(super) fn save(&self, meta: &SnapshotMeta, bytes: Vec<u8>) -> Result<(), StorageError> {
+    pub(super) fn save(&self, meta: &SnapshotMeta, bytes: Vec<u8>) -> io::Result<()> {
         let _turn = self.one_at_a_time.lock();
         if next_index(meta) < *self.saved.borrow() {
             return Ok(());
         }
 
-        let description = encode(meta).map_err(|cause| error(ErrorVerb::Write, cause))?;
+        let description = encode(&SnapshotDescription::new(meta, bytes.len())).map_err(io::Error::other)?;
         self.store
             .write(vec![QuorumWrite::Snapshot { description, bytes }], Durability::Synced)
-            .map_err(|cause| error(ErrorVerb::Write, cause))?;
+            .map_err(io::Error::other)?;
         self.is_saved(meta);
         Ok(())
     }
 
-    /// The stored snapshot, if there is one, as Raft's description and the image's bytes.
-    pub(super) fn load(&self) -> Result<Option<(SnapshotMeta, Vec<u8>)>, StorageError> {
-        let Some(stored) = self.store.snapshot().map_err(|cause| error(ErrorVerb::Read, cause))? else {
+    /// The stored snapshot, if there is one.
+    pub(super) fn load(&self) -> io::Result<Option<Snapshot>> {
+        let Some(stored) = self.store.snapshot().map_err(io::Error::other)? else {
             return Ok(None);
         };
-        let meta =
-            decode("a snapshot's description", &stored.description).map_err(|cause| error(ErrorVerb::Read, cause))?;
+        let description = decode::<SnapshotDescription>("a snapshot's description", &stored.description);
+        let meta = description.map_err(io::Error::other)?.meta();
         self.is_saved(&meta);
-        Ok(Some((meta, stored.bytes)))
+        Ok(Some(Snapshot { meta, snapshot: stored.bytes }))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::{LeaderId, MemberId};
     use super::*;
     use crate::cluster::quorum::storage::MemoryQuorumStore;
 
@@ -115,10 +133,10 @@ mod tests {
     fn a_snapshot_that_comes_late_does_not_replace_a_newer_one() {
         let snapshots = Snapshots::new(Arc::new(MemoryQuorumStore::default()));
         for index in [9, 5] {
-            let meta =
-                SnapshotMeta { last_log_id: Some(LogId { index, ..LogId::default() }), ..SnapshotMeta::default() };
+            let leader_id = LeaderId { term: 1, node_id: MemberId::default() };
+            let meta = SnapshotMeta { last_log_id: Some(LogId { leader_id, index }), ..SnapshotMeta::default() };
             snapshots.save(&meta, Vec::new()).unwrap();
         }
-        assert_eq!(snapshots.load().unwrap().map(|(meta, _)| next_index(&meta)), Some(10));
+        assert_eq!(snapshots.load().unwrap().map(|stored| next_index(&stored.meta)), Some(10));
     }
 }

@@ -2,13 +2,14 @@
 //!
 //! Keeps the image in memory only: at start it comes from the last snapshot and the log behind it.
 
-use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, EntryPayload, ErrorSubject, ErrorVerb, Snapshot, StorageIOError};
-use std::io::Cursor;
+use futures_util::{Stream, TryStreamExt};
+use openraft::EntryPayload;
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use std::io;
 use std::sync::Arc;
 
-use super::snapshot::{SnapshotBuilder, Snapshots, error};
-use super::{Applied, Entry, LogId, Membership, QuorumTypes, SnapshotMeta, StorageError};
+use super::snapshot::{SnapshotBuilder, Snapshots};
+use super::{Applied, LogId, Membership, QuorumTypes, Snapshot, SnapshotMeta};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::image::MetadataImage;
@@ -29,16 +30,16 @@ impl StateMachine {
     ///
     /// # Errors
     /// When the snapshot cannot be read or is of a format that this build does not know.
-    pub fn open(snapshots: Snapshots, publisher: Arc<Publisher>, feed: Arc<Feed>) -> Result<Self, StorageError> {
+    pub fn open(snapshots: Snapshots, publisher: Arc<Publisher>, feed: Arc<Feed>) -> io::Result<Self> {
         let mut machine = Self { snapshots, publisher, feed, last_applied: None, membership: Membership::default() };
-        if let Some((meta, bytes)) = machine.snapshots.load()? {
-            machine.restore(&meta, &bytes)?;
+        if let Some(stored) = machine.snapshots.load()? {
+            machine.restore(&stored.meta, &stored.snapshot)?;
         }
         Ok(machine)
     }
 
-    fn restore(&mut self, meta: &SnapshotMeta, bytes: &[u8]) -> Result<(), StorageError> {
-        let image = MetadataImage::from_bytes(bytes).map_err(|cause| error(ErrorVerb::Read, cause))?;
+    fn restore(&mut self, meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
+        let image = MetadataImage::from_bytes(bytes).map_err(io::Error::other)?;
         let delta = Delta::between(&self.publisher.image(), &image);
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
@@ -52,35 +53,35 @@ impl StateMachine {
         delta: &mut Delta,
         log_id: LogId,
         command: &Command,
-    ) -> Result<Applied, StorageError> {
+    ) -> io::Result<Applied> {
         if command.base_offset != image.offset() {
             return Ok(Applied::Refused(image.offset()));
         }
         apply(image, &command.records, delta).map_err(|cause| {
             tracing::error!(%log_id, %cause, "the metadata log cannot be applied: this node stops following it");
-            StorageIOError::new(ErrorSubject::Apply(log_id), ErrorVerb::Write, AnyError::new(&cause))
+            io::Error::other(cause)
         })?;
         Ok(Applied::Offset(image.offset()))
     }
 }
 
 impl RaftStateMachine<QuorumTypes> for StateMachine {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
         Ok((self.last_applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Applied>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + Send,
-        I::IntoIter: Send,
+        S: Stream<Item = io::Result<EntryResponder<QuorumTypes>>> + Unpin + Send,
     {
         let before = self.publisher.image();
         let mut image = MetadataImage::clone(&before);
         let mut delta = Delta::default();
         let mut replies = Vec::new();
-        for entry in entries {
+        while let Some((entry, responder)) = entries.try_next().await? {
             let reply = match &entry.payload {
                 EntryPayload::Blank => Applied::Nothing,
                 EntryPayload::Membership(membership) => {
@@ -96,12 +97,17 @@ impl RaftStateMachine<QuorumTypes> for StateMachine {
                 }
             };
             self.last_applied = Some(entry.log_id);
-            replies.push(reply);
+            replies.extend(responder.map(|responder| (responder, reply)));
         }
         if image.offset() != before.offset() {
             self.publisher.publish(image, delta);
         }
-        Ok(replies)
+
+        // Only now, because whoever gets an answer expects its change in the image.
+        for (responder, reply) in replies {
+            responder.send(reply);
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -113,27 +119,17 @@ impl RaftStateMachine<QuorumTypes> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
-        Ok(Box::new(Cursor::new(Vec::new())))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError> {
-        let bytes = snapshot.into_inner();
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, bytes: Vec<u8>) -> io::Result<()> {
         let (snapshots, saved_meta, saved) = (self.snapshots.clone(), meta.clone(), bytes.clone());
         crate::types::task::spawn_blocking(move || snapshots.save(&saved_meta, saved))
             .await
-            .map_err(|cause| error(ErrorVerb::Write, cause))??;
+            .map_err(io::Error::other)??;
         self.restore(meta, &bytes)
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<QuorumTypes>>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         // A new node asks in the task that starts it, which may be one that cannot hand its thread over.
         let load = || self.snapshots.load();
-        let loaded = if self.last_applied.is_some() { crate::types::blocking::may_block(load) } else { load() }?;
-        Ok(loaded.map(|(meta, bytes)| Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) }))
+        if self.last_applied.is_some() { crate::types::blocking::may_block(load) } else { load() }
     }
 }

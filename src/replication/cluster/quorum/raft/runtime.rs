@@ -1,24 +1,16 @@
-//! tokio for openraft, which it gives more patience with other members.
-//!
-//! openraft waits for an answer no longer than its heartbeat interval (log entries) or its election time-out (votes). Those have to be short, because a vote is
-//! refused as long as the last heartbeat is younger; a member that syncs its disk before it answers may take longer, and would never be heard. How long an answer
-//! may really take is for [`super::network`].
+//! tokio for openraft. Its tasks belong to this node, and a panic in one of them ends the node.
 
-use openraft::{AsyncRuntime, TokioRuntime};
+use openraft::AsyncRuntime;
+use openraft_rt_tokio::TokioRuntime as Tokio;
 use std::time::Duration;
 
 use crate::types::task;
 use crate::types::vital::vital;
 
-/// The shortest time-out: [`super::network`] gives up sooner.
-const SHORTEST: Duration = Duration::from_secs(5);
+#[derive(Debug)]
+pub struct VitalRuntime(Tokio);
 
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct PatientRuntime;
-
-type Tokio = TokioRuntime;
-
-impl AsyncRuntime for PatientRuntime {
+impl AsyncRuntime for VitalRuntime {
     type JoinError = <Tokio as AsyncRuntime>::JoinError;
     type JoinHandle<T: Send + 'static> = <Tokio as AsyncRuntime>::JoinHandle<T>;
     type Sleep = <Tokio as AsyncRuntime>::Sleep;
@@ -26,9 +18,10 @@ impl AsyncRuntime for PatientRuntime {
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + Send> = <Tokio as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <Tokio as AsyncRuntime>::ThreadLocalRng;
-    type OneshotSender<T: Send> = <Tokio as AsyncRuntime>::OneshotSender<T>;
-    type OneshotReceiverError = <Tokio as AsyncRuntime>::OneshotReceiverError;
-    type OneshotReceiver<T: Send> = <Tokio as AsyncRuntime>::OneshotReceiver<T>;
+    type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
+    type Watch = <Tokio as AsyncRuntime>::Watch;
+    type Oneshot = <Tokio as AsyncRuntime>::Oneshot;
+    type Mutex<T: Send + 'static> = <Tokio as AsyncRuntime>::Mutex<T>;
 
     fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
     where
@@ -47,7 +40,7 @@ impl AsyncRuntime for PatientRuntime {
     }
 
     fn timeout<R, F: Future<Output = R> + Send>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        Tokio::timeout(duration.max(SHORTEST), future)
+        Tokio::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + Send>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
@@ -62,7 +55,11 @@ impl AsyncRuntime for PatientRuntime {
         Tokio::thread_rng()
     }
 
-    fn oneshot<T: Send>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
-        Tokio::oneshot()
+    fn new(threads: usize) -> Self {
+        Self(Tokio::new(threads))
+    }
+
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
+        self.0.block_on(future)
     }
 }
