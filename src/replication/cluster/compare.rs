@@ -114,7 +114,8 @@ impl Comparison {
         // A list that the node has noted itself is no newer than the backup's voters, and may name removed nodes.
         let counts_servers = !start.founding.is_self_managed || backup.voters().is_empty();
         let names_others = counts_servers && start.voters.len() > 1;
-        let knows_others = backup.voters().len() > 1 || names_others || !left_out.is_empty();
+        let knows_others =
+            backup.voters().len() > 1 || (names_others && !backup.has_missed_growth) || !left_out.is_empty();
         let comparison = Self {
             network,
             backup,

@@ -69,7 +69,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Raft's heartbeat interval. [`super::quorum::elect`] decides when a leader is lost.
 const HEARTBEAT_MS: u64 = 100;
-/// A quorum of one sends no heartbeats.
+/// For a node whose configuration names no other controller. Mostly it has nobody to send them to.
 const HEARTBEAT_ALONE_MS: u64 = 300;
 
 /// A log entry is sent to members that are at most this many entries behind; others get the snapshot.

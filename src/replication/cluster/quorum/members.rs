@@ -187,7 +187,9 @@ impl Members {
                 // Another leader will be asked.
                 self.newcomers.lock().clear();
                 self.resign_without_vote().await;
-            } else if let Err(error) = self.take_up().await {
+            } else if self.has_committed_in_term()
+                && let Err(error) = self.take_up().await
+            {
                 tracing::debug!(error, "the quorum's members stay as they are for now");
             }
         }
@@ -198,6 +200,13 @@ impl Members {
         let metrics = self.raft.server_metrics();
         let now = metrics.borrow_watched();
         now.current_leader == Some(self.member) && now.membership_config.voter_ids().any(|voter| voter == self.member)
+    }
+
+    /// Until then openraft refuses to change the members, and logs an error.
+    fn has_committed_in_term(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow_watched();
+        now.last_applied.is_some_and(|applied| applied.leader_id.term == now.current_term)
     }
 
     /// A node that was elected only to commit the loss of its vote must not go on leading.

@@ -1,9 +1,12 @@
 //! Any set of voters comes back from backups. `OTTLA_RESTORE_SEED=7` repeats a random run.
 
+use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::quorum_world::{PATIENCE, Quorum};
+use super::raft::{LeaderId, LogId, MemberId, Vote, WatchReceiver};
+use super::restored::replaces_applied;
 use crate::cluster::decide::forgotten_epochs::is_told_apart;
 use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION};
 use crate::cluster::quorum::storage::MemoryQuorumStore;
@@ -493,26 +496,36 @@ async fn a_disk_snapshot_from_before_the_cluster_grew_stops_and_then_joins() {
     assert_eq!(quorum.topics().await, set(&["newer"]));
 }
 
-/// Each start gives the only voter a new term, so its log seems to be the newest. It knows the others as its learners.
+/// The snapshot is of node 1, from the time when it knew the others as its learners.
+async fn grown_after_snapshot() -> (Quorum, Saved) {
+    let quorum = Quorum::new(3, 1);
+    quorum.up_alone(1).await;
+    quorum.all_join().await;
+    quorum.register_brokers(&quorum.node(1)).await;
+    for node in [2, 3] {
+        quorum.up_with_servers(node, &[1]).await;
+    }
+    sleep(WITNESSED).await;
+    let saved = quorum.snapshot_of_disk(1);
+    super::founding_tests::give_votes(&quorum.node(1)).await;
+    quorum.make("newer").await;
+    sleep(WITNESSED).await;
+    (quorum, saved)
+}
+
+/// Each start gives the only voter a new term, so its log seems to be the newest.
 #[tokio::test(start_paused = true)]
 async fn a_disk_snapshot_of_an_only_voter_does_not_replace_the_log_of_later_voters() {
-    for (unheard_starts, others_have_leader) in [(0, true), (5, true), (5, false)] {
-        let quorum = Quorum::new(3, 1);
-        quorum.up_alone(1).await;
-        quorum.all_join().await;
-        quorum.register_brokers(&quorum.node(1)).await;
-        for node in [2, 3] {
-            quorum.up_with_servers(node, &[1]).await;
-        }
-        sleep(WITNESSED).await;
-        let saved = quorum.snapshot_of_disk(1);
-        super::founding_tests::give_votes(&quorum.node(1)).await;
-        for change in 0..10 {
-            quorum.make(&format!("newer-{change}")).await;
-        }
-        sleep(WITNESSED).await;
+    // The starts write more entries than the snapshot lacks. Older nodes send no testimony.
+    for (unheard_starts, others_have_leader, are_others_old) in
+        [(0, true, false), (9, true, false), (9, false, false), (1, true, true)]
+    {
+        let (quorum, saved) = grown_after_snapshot().await;
         let expected = quorum.topics().await;
 
+        for node in [2, 3] {
+            quorum.wires.speaks_first_version(node, are_others_old);
+        }
         quorum.isolate(1);
         if !others_have_leader {
             quorum.isolate(2);
@@ -538,6 +551,29 @@ async fn a_disk_snapshot_of_an_only_voter_does_not_replace_the_log_of_later_vote
         quorum.heal();
         assert_eq!(quorum.topics().await, expected, "{unheard_starts}");
     }
+}
+
+/// Its start has applied an entry of a new term. After a disk snapshot, a later leader has an older one at that index.
+#[tokio::test(start_paused = true)]
+async fn an_only_voter_refuses_a_leader_with_another_entry_in_the_place_of_its_own() {
+    let quorum = Quorum::start(1).await;
+    quorum.down(1).await;
+    quorum.up(1).await;
+    let node = quorum.leader().await;
+    let Part::Voter(voter) = node.part() else { panic!("it has no vote") };
+    let raft = &voter.members().raft;
+    let applied = raft.metrics().borrow_watched().last_applied.unwrap();
+
+    let is_refused = |term, index| {
+        let previous = LogId { leader_id: LeaderId { term, ..applied.leader_id }, index };
+        let vote = Vote::new_committed(applied.leader_id.term + 1, MemberId::default());
+        let request =
+            AppendEntriesRequest { vote, prev_log_id: Some(previous), entries: Vec::new(), leader_commit: None };
+        replaces_applied(raft, &request)
+    };
+    let term = applied.leader_id.term;
+    assert!(is_refused(term - 1, applied.index) && is_refused(term - 1, applied.index + 1));
+    assert!(!is_refused(term, applied.index) && !is_refused(term - 1, applied.index - 1));
 }
 
 /// With 80 changes, the leader has only a snapshot for the voter, and far higher offsets.

@@ -216,13 +216,20 @@ pub(crate) fn is_unrecorded(store: &dyn QuorumStorage) -> Result<bool, ClusterEr
     Ok(false)
 }
 
-/// Whether the leader would replace entries that this node has applied. Raft never does that. It happens when the quorum went on from backups without this node.
+/// Whether the leader would replace entries that this node has applied. Raft never does that. It happens when the quorum went on from backups
+/// without this node, or this node from a disk snapshot as the only voter.
 pub(crate) fn replaces_applied(raft: &Raft, request: &AppendEntriesRequest<QuorumTypes>) -> bool {
     let Some(applied) = raft.data_metrics().borrow_watched().last_applied else { return false };
     // A deposed leader may have anything.
-    let is_current = request.vote >= raft.server_metrics().borrow_watched().vote;
+    let is_current =
+        request.vote >= raft.server_metrics().borrow_watched().vote && request.vote.leader_id >= applied.leader_id;
+    // Leader ids never fall along one log.
+    let contradicts = |log_id: LogId| {
+        (log_id.index <= applied.index && log_id.leader_id > applied.leader_id)
+            || (log_id.index >= applied.index && log_id.leader_id < applied.leader_id)
+    };
     let mut sent = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
-    is_current && sent.any(|log_id| log_id.index <= applied.index && log_id.leader_id > applied.leader_id)
+    is_current && sent.any(contradicts)
 }
 
 /// Whether the quorum went on from backups between this node's last applied entry and the snapshot, as the jump of the
@@ -231,7 +238,7 @@ pub(crate) fn hides_restore(raft: &Raft, snapshot: &SnapshotDescription) -> bool
     let applied = raft.data_metrics().borrow_watched().last_applied;
     let Some((applied, last)) = applied.zip(snapshot.last_log_id) else { return false };
 
-    // The jump begins at the term of the backup, and this node has seen later ones.
+    // The jump begins at the term of the backup, and this node has seen later ones. So many starts of the leader look the same.
     last.leader_id.term.saturating_sub(applied.leader_id.term) >= TERM_JUMP / 2
 }
 

@@ -4,6 +4,7 @@
 //! Each message to a voter, and each answer, ends with a [`Testimony`]. It is read before the message takes effect. A
 //! voter that went back recovers in [`super::rollback`]. A broker registers as one that may lack records.
 
+use openraft::LogIdOptionExt;
 use openraft::type_config::alias::WatchReceiverOf;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -69,15 +70,18 @@ impl OwnVoter {
         *member == self.member && (*promise > self.at_start.max(self.promise()) || self.lacks_as_only_voter(promise))
     }
 
-    /// An only voter begins a new term at each start, so its term proves nothing. But nobody can shorten its log.
+    /// An only voter begins a new term at each start, so its term proves nothing. But nobody can truncate its log, which
+    /// therefore has every entry that it has promised since it is alone.
     fn lacks_as_only_voter(&self, promise: &Promise) -> bool {
+        let Some(promised) = promise.log_id.filter(|_| self.is_only_voter()) else { return false };
         let now = self.metrics.borrow_watched();
         let was_made_since = now.membership_config.log_id().is_some_and(|since| promise.vote >= since.leader_id);
+        let is_purged = Some(promised.index) < now.purged.index();
 
-        now.membership_config.voter_ids().eq([self.member])
-            && was_made_since
+        was_made_since
             && promise.vote.term > self.compared_in
-            && promise.log_id.map(|promised| promised.index) > now.last_log_index
+            && !is_purged
+            && now.log_id_list.get(promised.index) != Some(promised)
     }
 
     fn is_only_voter(&self) -> bool {
@@ -189,6 +193,21 @@ impl Witness {
         if is_new {
             self.changed.notify_one();
         }
+    }
+
+    /// The log of another member ends with this entry. If this node is the only voter, the entry must be from its own log.
+    /// That also works with nodes that send no testimony.
+    pub fn hear_of_entry(&self, log_id: LogId) {
+        let promise = Promise { vote: log_id.leader_id, log_id: Some(log_id) };
+        let mut state = self.state.lock();
+        let Some(member) = state.own.as_ref().filter(|own| own.lacks_as_only_voter(&promise)).map(|own| own.member)
+        else {
+            return;
+        };
+
+        state.raise(member.node_id, Position { voter: Some((member, promise)), generation: None });
+        self.changed.notify_one();
+        self.reminded.notify_one();
     }
 
     /// This voter is about to confirm entries to a leader.

@@ -267,7 +267,7 @@ impl RaftLogStorage<QuorumTypes> for LogStore {
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         let bytes = encode(&log_id).map_err(io::Error::other)?;
-        // A snapshot that came from the leader is on its way to disk still when openraft has the entries removed that it stands for.
+        // A snapshot that came from the leader must be on disk before its entries go.
         let mut saved = self.shared.saved.clone();
         saved.wait_for(|saved| *saved > log_id.index).await.map_err(io::Error::other)?;
         self.write(vec![QuorumWrite::PurgeTo(log_id.index), QuorumWrite::Slot(QuorumSlot::Purged, bytes)]).await?;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-use super::message::{self, Message, Refusal, Request, Response};
+use super::message::{self, Message, Refusal, Request, Response, Standing};
 use super::rpc::Candidacy;
 use super::{MemberId, QuorumTypes, Snapshot, Vote, transfer};
 use crate::cluster::quorum::addresses::Addresses;
@@ -28,8 +28,8 @@ use crate::types::BrokerId;
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(320);
 
-/// How long a member may take for log entries and heartbeats. They follow each other, so one that is lost must not silence the leader for as long as followers wait
-/// for him; one that is only late is sent again, which costs nothing.
+/// How long a member may take for log entries or a heartbeat. The next heartbeat waits for the last one, so a lost one must
+/// not silence the leader until its followers miss it. A message that is only late is sent again, which does no harm.
 const APPEND_PATIENCE: Duration = Duration::from_millis(400);
 
 /// How long a chunk of a snapshot may take: with the last one the member installs the whole. A pull may bring a whole image.
@@ -234,7 +234,7 @@ impl RaftNetworkFactory<QuorumTypes> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: MemberId, node: &BasicNode) -> Peer {
-        Peer { member: target, address: node.addr.clone(), network: self.clone() }
+        Peer { member: target, address: node.addr.clone(), network: self.clone(), is_compared: false }
     }
 }
 
@@ -243,6 +243,8 @@ pub struct Peer {
     member: MemberId,
     address: String,
     network: Network,
+    /// Whether this node has compared the member's log with its own.
+    is_compared: bool,
 }
 
 /// openraft pauses before it repeats a call that has failed in this way.
@@ -254,12 +256,17 @@ impl Peer {
         asked.await.map_err(|error| Unreachable::new(&error))
     }
 
-    /// Sends entries or a snapshot, unless this node went back in time. An only voter is elected without anybody's vote.
-    /// So it hears a member first, whose answer may say so ([`witness`]). Its new term would depose the real leader.
-    async fn lead(&self, request: Request) -> Result<Response, CallError> {
+    /// Sends entries or a snapshot, unless this node went back in time: its term could depose the real leader then. An
+    /// only voter is elected without hearing anybody, so it first asks for the member's log ([`witness`]).
+    async fn lead(&mut self, request: Request) -> Result<Response, CallError> {
         let contacts = &self.network.contacts;
-        if contacts.last_answer_ms(self.member).is_none() && contacts.witness.is_only_voter() {
-            self.call(Request::Canvass).await?;
+        if !self.is_compared && contacts.witness.is_only_voter() {
+            match self.call(Request::Canvass).await? {
+                Response::Canvass(Standing { last_log_id: Some(last), .. }) => contacts.witness.hear_of_entry(last),
+                Response::Canvass(_) => {}
+                other => return Err(self.wrong(&other)),
+            }
+            self.is_compared = true;
         }
         if contacts.witness.forgotten().is_some() {
             return Err(Unreachable::from_string("this node went back in time"));
@@ -267,7 +274,7 @@ impl Peer {
         self.call(request).await
     }
 
-    async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote, CallError> {
+    async fn send_snapshot(&mut self, vote: Vote, snapshot: Snapshot) -> Result<Vote, CallError> {
         let mut their_vote = vote;
         for chunk in transfer::chunks(vote, &snapshot) {
             their_vote = match self.lead(Request::InstallSnapshot(chunk)).await? {
