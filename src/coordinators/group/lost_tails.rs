@@ -29,6 +29,9 @@ use crate::types::topic_name::GROUP_METADATA_TOPIC;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
+/// A commit with an old leader epoch can make an offset outdated at any time. So many rounds search all offsets once.
+const ROUNDS_PER_SEARCH: u64 = 12;
+
 /// A start waits no longer for groups that do not load, or cannot store their fence.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -236,7 +239,7 @@ impl GroupCoordinator {
         // The image with which each shard was last found to have no outdated offset.
         let mut checked = BTreeMap::<i32, Arc<MetadataImage>>::new();
         let mut logged = None;
-        loop {
+        for round in 0u64.. {
             tokio::time::sleep(INTERVAL).await;
             let image = Arc::clone(&self.environment.topics().image);
             let before = std::mem::take(&mut checked);
@@ -247,7 +250,9 @@ impl GroupCoordinator {
             let mut failure = None;
             for partition in self.runtime.partitions() {
                 let outdated = match before.get(&partition) {
-                    Some(before) if before.has_same_lost_tails(&image) => Ok(Vec::new()),
+                    Some(before) if before.has_same_lost_tails(&image) && round % ROUNDS_PER_SEARCH != 0 => {
+                        Ok(Vec::new())
+                    }
                     _ => self.read(partition, |shard| shard.outdated_offsets(None)).await,
                 };
                 // After an error of the shard, the next round tries again.

@@ -1,4 +1,4 @@
-//! Ignores a commit of records that its partition has lost.
+//! Ignores or lowers a commit of records that its partition has lost.
 //!
 //! A correction (`lost_tails.rs`) or a fence does not reach the offsets that an application keeps for a later commit.
 //! Kafka Connect's sinks and kafka-go commit them as new members, and the next consumer would skip new records. Without
@@ -109,11 +109,11 @@ impl PartitionLeaders {
         ends.len() < wanted
     }
 
-    /// Where the logs went on after their loss, for the first commits that are beyond the end.
+    /// Where the logs went on after their loss, for commits beyond the end whose group does not know that yet.
     async fn resumed_at(&self, doubtful: &[DoubtfulCommit], ends: &PartitionOffsets) -> PartitionOffsets {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         let mut offsets = PartitionOffsets::new();
-        for commit in doubtful.iter().filter(|commit| commit.safe_offset.is_none()) {
+        for commit in doubtful.iter().filter(|commit| commit.safe_offset.is_none() || commit.missed_loss.is_some()) {
             let partition = (Arc::clone(&commit.key.topic), commit.key.partition);
             if ends.get(&partition).is_some_and(|end| commit.offset > *end)
                 && let Ok(Some(offset)) = timeout_at(deadline, self.first_offset_after_loss(commit)).await
@@ -129,7 +129,9 @@ impl PartitionLeaders {
         let id = partition_id(&image, &commit.key)?;
         let state = image.partition(&id).filter(|state| state.has_leader())?;
         // After a power failure, the metadata of a single node show only a new leader epoch.
-        let last_epoch = epoch_before_loss(&image, commit).unwrap_or(state.leader_epoch - 1);
+        let before_missed_loss = commit.missed_loss.map(|lost_in| lost_in - 1);
+        let last_epoch =
+            before_missed_loss.or_else(|| epoch_before_loss(&image, commit)).unwrap_or(state.leader_epoch - 1);
         let question = OffsetForLeaderPartition::default()
             .with_partition(id.partition)
             .with_current_leader_epoch(state.leader_epoch)
@@ -189,14 +191,22 @@ impl GroupCoordinator {
         for commit in doubtful.into_iter().rev() {
             let partition = (Arc::clone(&commit.key.topic), commit.key.partition);
             let end = ends.get(&partition).copied();
+            let resumed_at = resumed_at.get(&partition).copied();
             let outcome = match (end, commit.safe_offset) {
                 (Some(end), _) if commit.offset <= end => continue,
-                // Without any offset, the next consumer would follow `auto.offset.reset`, and could skip more.
-                (Some(end), None) => {
-                    Outcome::Replaced(resumed_at.get(&partition).map_or(end, |offset| end.min(*offset)))
+                // The group was beyond the end before, and not because of a loss. Some programs store other positions there.
+                (Some(end), Some(stored)) if stored > end && !commit.is_true_epoch && commit.missed_loss.is_none() => {
+                    continue;
                 }
+                // Without any offset, the next consumer would follow `auto.offset.reset`, and could skip more.
+                (Some(end), None) => Outcome::Replaced(resumed_at.unwrap_or(end).min(end)),
                 // The transaction has processed the records before the loss, so they must not come again.
-                (Some(_), Some(safe_offset)) if transaction.is_some() => Outcome::Replaced(safe_offset),
+                (Some(end), Some(safe_offset)) if transaction.is_some() => {
+                    Outcome::Replaced(match commit.missed_loss {
+                        Some(_) => resumed_at.unwrap_or(safe_offset).min(end),
+                        None => safe_offset,
+                    })
+                }
                 (Some(_), Some(_)) => Outcome::Ignored,
                 (None, Some(_)) if transaction.is_none() && request.generation >= 0 => Outcome::Ignored,
                 // No later commit makes up for a reset, or for that of a transaction.

@@ -78,8 +78,12 @@ impl TestTopics {
 
     /// Partition 0 gets the leader epoch 5, and may lack its newest records.
     pub fn lose_tail(&mut self, name: &str) -> Delta {
+        self.lose_tail_in(name, 5)
+    }
+
+    pub fn lose_tail_in(&mut self, name: &str, leader_epoch: i32) -> Delta {
         let topic_id = self.id(name);
-        let state = PartitionState { leader_epoch: 5, ..partition() };
+        let state = PartitionState { leader_epoch, ..partition() };
         self.change(Record::PartitionChanged { topic_id, partition: 0, state });
         self.change(Record::LogsRewound { partitions: vec![TopicIdPartition { topic_id, partition: 0 }] })
     }

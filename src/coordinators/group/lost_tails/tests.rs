@@ -220,14 +220,35 @@ async fn a_commit_from_outside_must_be_within_the_log_if_the_group_has_an_offset
     assert_eq!(commit_with_end(&world, &outsider, 10, Some(7)).await, 10);
     assert_eq!(commit_with_end(&world, &outsider, 20, Some(15)).await, 10);
     assert_eq!(commit_with_end(&world, &outsider, 20, None).await, 20);
+    assert_eq!(commit_with_end(&world, &outsider, 30, Some(15)).await, 30, "it is beyond the end on purpose");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_that_may_be_of_lost_records_does_not_forget_earlier_losses() {
+    let mut world = World::new(GroupConfig::default()).await;
+    let member = world.stable_with_one(&mut MemberSim::new()).await;
+    world.topics(|topics| topics.lose_tail("topic"));
+    world.topics(|topics| topics.resume_at("topic", 5));
+    commit_with_epoch(&world, &member, 900, 5).await;
+    world.topics(|topics| topics.lose_tail_in("topic", 6));
+    world.topics(|topics| topics.lose_leader("topic"));
+
+    commit_with_epoch(&world, &member, 1000, 5).await;
+    commit_with_epoch(&world, &member, 1000, -1).await;
+    let outdated = world.coordinator.read(world.partition(), |shard| shard.outdated_offsets(None)).await.unwrap();
+    assert_eq!(outdated[0].losses.first, 6);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_transaction_commits_up_to_the_loss_and_needs_no_leader() {
-    for (log_end, stored) in [(Some(7), 5), (Some(10), 10), (None, 10)] {
-        let (mut world, _) = member_at(3, NEW).await;
+    let corrected_cases = [(3, true, Some(7), 5), (3, true, Some(10), 10), (3, true, None, 10)];
+    let early_cases = [(3, false, Some(7), 5), (9, false, Some(7), 5)];
+    for (before, is_corrected, log_end, stored) in corrected_cases.into_iter().chain(early_cases) {
+        let (mut world, _) = member_at(before, NEW).await;
         world.topics(|topics| topics.lose_tail("topic"));
-        correct(&world).await.unwrap();
+        if is_corrected {
+            correct(&world).await.unwrap();
+        }
 
         let mut request = commit_request(GROUP, "", -1, 10);
         request.topics[0].partitions[0].leader_epoch = -1;
@@ -236,7 +257,12 @@ async fn a_transaction_commits_up_to_the_loss_and_needs_no_leader() {
         let verified_at = Some(world.coordinator.environment.moments.now());
         let transaction = Some(Transaction { producer: Producer { id: 7, epoch: 0 }, verified_at });
         let ends = log_end.map(|end| (("topic".into(), 0), end)).into_iter().collect();
-        world.coordinator.commit_within(request, transaction, doubtful.await.unwrap(), &ends, &ends).await.unwrap();
+        let resumed_at = [(("topic".into(), 0), 5)].into();
+        world
+            .coordinator
+            .commit_within(request, transaction, doubtful.await.unwrap(), &ends, &resumed_at)
+            .await
+            .unwrap();
 
         let pending = world.coordinator.read(world.partition(), |shard| shard.all_pending_offsets()).await.unwrap();
         assert_eq!(pending[0].2.offset, stored);

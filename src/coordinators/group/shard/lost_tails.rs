@@ -30,8 +30,8 @@ pub(in crate::group) fn partition_id(image: &MetadataImage, key: &OffsetKey) -> 
 }
 
 impl GroupShard {
-    /// [`CommittedOffset::known_loss`] for a new commit. An offset that lacks a loss there is corrected before the next
-    /// consumer gets it.
+    /// [`CommittedOffset::known_loss`] for a new commit. An offset that lacks a loss there is corrected as soon as the
+    /// partition's leader answers.
     ///
     /// # Errors
     /// `CoordinatorLoadInProgress` if the commit may cover skipped records. Clients retry until the offset is checked.
@@ -55,7 +55,7 @@ impl GroupShard {
                 return Err(ResponseError::CoordinatorLoadInProgress);
             }
             Some(_) => image.last_lost_tail(&id),
-            // Until a leader has gone on, there are no new records.
+            // New records that a leader has not reported yet come twice then, which is better than skipping any.
             None => image.last_resumed_loss(&id),
         };
 
@@ -64,7 +64,11 @@ impl GroupShard {
             image.lost_tail_after(&id, epoch).is_some()
                 && image.resumption_after(&id, epoch).is_none_or(|resumed_at| offset > resumed_at)
         };
-        Ok(known_loss.filter(|_| !true_epoch.is_some_and(may_be_lost)))
+        Ok(match true_epoch.filter(|epoch| may_be_lost(*epoch)) {
+            // It still takes the losses before that epoch into account.
+            Some(epoch) => known_loss.min(Some(epoch)),
+            None => known_loss,
+        })
     }
 
     pub(super) fn outdated(&self, image: &MetadataImage, key: OffsetKey) -> Option<Outdated> {

@@ -131,7 +131,10 @@ impl GroupShard {
                     Some(_) => Fencing::Never,
                     None => self.fencing_of(request, &key, value.leader_epoch),
                 };
-                let true_epoch = self.true_epoch(request, transaction.is_some(), &key, value.leader_epoch);
+                let true_epoch = match topics.image.has_lost_tails() {
+                    true => self.true_epoch(request, transaction.is_some(), &key, value.leader_epoch),
+                    false => None,
+                };
                 value.known_loss = match self.known_loss(&topics.image, &key, value.offset, true_epoch) {
                     Ok(known_loss) => known_loss,
                     Err(error) => {

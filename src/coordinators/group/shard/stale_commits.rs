@@ -25,6 +25,8 @@ pub(in crate::group) struct DoubtfulCommit {
     pub is_true_epoch: bool,
     /// An offset that skips no new records, or is corrected later. `None` if the group has none for this partition yet.
     pub safe_offset: Option<i64>,
+    /// The first loss for which the group's offset is not corrected yet.
+    pub missed_loss: Option<LeaderEpoch>,
     /// Its place among the request's topics, and among that topic's partitions.
     pub topic_place: usize,
     pub place: usize,
@@ -49,8 +51,14 @@ impl GroupShard {
     ) -> Vec<DoubtfulCommit> {
         let mut doubtful = Vec::new();
         let image = &self.environment.topics().image;
+        let is_any_loss_known = self.was_rewound_lately || image.has_lost_tails();
         for (topic_place, topic) in request.topics.iter().enumerate() {
             for (place, commit) in topic.partitions.iter().enumerate() {
+                let stored = || self.offsets.get(&request.group_id, &topic.name, commit.index);
+                if !is_any_loss_known && stored().is_some_and(|stored| stored.value.doubt.is_none()) {
+                    continue;
+                }
+
                 let (group, topic) = (Arc::clone(&request.group_id), Arc::clone(&topic.name));
                 let key = OffsetKey { group, topic, partition: commit.index };
                 let CommitPartition { offset, leader_epoch, .. } = *commit;
@@ -69,6 +77,7 @@ impl GroupShard {
                 };
                 if is_compared {
                     doubtful.push(DoubtfulCommit {
+                        missed_loss: self.outdated(image, key.clone()).map(|outdated| outdated.losses.first),
                         key,
                         offset,
                         leader_epoch,
