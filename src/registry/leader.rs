@@ -187,7 +187,7 @@ impl SchemaRegistry {
 
     /// Corrections go only with a change, because until then another program may still fill the topic.
     fn after_corrections(&self, state: &State, records: Vec<CoordinatorRecord>) -> Vec<CoordinatorRecord> {
-        let corrections = state.corrections();
+        let corrections = state.corrections(self.brokers.cluster.image().format_version());
         if let Err(error) = self.batches(&corrections) {
             warn!(%error, "cannot overwrite the outdated records of another registry, so compaction may bring them back");
             return records;

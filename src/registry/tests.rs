@@ -14,6 +14,7 @@ use super::settings::Mode;
 use super::state::{Filter, State};
 use crate::cluster::decide::schemas::use_ids;
 use crate::cluster::metadata::apply::apply;
+use crate::cluster::metadata::format::NEWEST_VERSION;
 use crate::cluster::metadata::record::Record;
 use crate::cluster::metadata::schema_clock::SchemaClock;
 use crate::cluster::metadata::schema_ids::SchemaIds;
@@ -37,7 +38,7 @@ impl Registry {
             self.commit(&use_ids(&self.image, &[used], self.now_ms).records);
         }
         if !decision.records.is_empty() {
-            self.append(self.state.corrections());
+            self.append(self.state.corrections(NEWEST_VERSION));
         }
         self.append(decision.records);
         Ok(decision.answer)

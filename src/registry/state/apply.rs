@@ -86,7 +86,10 @@ impl State {
             }
             (Key::ClearSubject(scope), Some(_)) => {
                 let deleted: Vec<_> = self.versions_in(&scope).filter(|version| version.is_deleted).cloned().collect();
-                for Version { subject, number, .. } in deleted {
+                for Version { subject, number, id, .. } in deleted {
+                    if self.hidden.has_id(subject::context(&subject), id) {
+                        self.hidden.cleared_owners.insert((Arc::clone(&subject), number));
+                    }
                     self.note_outdated(&Key::Schema(Arc::clone(&subject), number));
                     self.remove(&subject, number);
                 }

@@ -6,10 +6,13 @@
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::State;
+use super::{Place, State};
 use crate::content::Content;
 use crate::coordinator::records::CoordinatorRecord;
 use crate::record;
+
+/// The format version whose nodes read the list.
+pub const LISTED_SINCE: u8 = 7;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HiddenSchema {
@@ -31,6 +34,8 @@ pub(super) struct Hidden {
     pub schemas: OrdSet<HiddenSchema>,
     /// The offset of a list that has named a schema which counted until then.
     listed_at: OrdMap<HiddenSchema, i64>,
+    /// Cleared versions whose id a hidden schema has too. For nodes that ignore the list, only their records hide it.
+    pub cleared_owners: OrdSet<Place>,
     /// Such a list was found in this reading.
     pub is_outdated: bool,
 }
@@ -39,6 +44,11 @@ impl Hidden {
     /// For reading the same records again.
     pub fn rewound(&self) -> Self {
         Self { listed_at: self.listed_at.clone(), ..Self::default() }
+    }
+
+    pub fn has_id(&self, context: &str, id: i32) -> bool {
+        let with = |checksum| HiddenSchema { context: context.to_owned(), id, checksum };
+        self.schemas.range(with(0)..=with(u32::MAX)).next().is_some()
     }
 
     pub fn is_listed_after(&self, schema: &HiddenSchema, offset: i64) -> bool {

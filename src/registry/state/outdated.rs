@@ -10,6 +10,7 @@
 
 use bytes::Bytes;
 
+use super::hidden::LISTED_SINCE;
 use super::{Filter, State, Version};
 use crate::coordinator::records::CoordinatorRecord;
 use crate::record::{self, Key};
@@ -38,7 +39,7 @@ impl State {
 
     /// Records that change nothing in this state, but make it outlast compaction. Empty if no record is outdated, and
     /// no schema hidden.
-    pub fn corrections(&self) -> Vec<CoordinatorRecord> {
+    pub fn corrections(&self, format_version: u8) -> Vec<CoordinatorRecord> {
         let mut records = Vec::new();
         for (bytes, key) in &self.outdated {
             // An old setting does no harm before a newer one. An old schema would claim its id.
@@ -46,7 +47,9 @@ impl State {
                 Key::Schema(subject, number) => self.version(subject, *number, Filter::All),
                 _ => None,
             };
-            if version.is_some() || !self.has(key) {
+            let hides_for_old_nodes = format_version < LISTED_SINCE
+                && matches!(key, Key::Schema(subject, number) if self.hidden.cleared_owners.contains(&(subject.clone(), *number)));
+            if version.is_some() || !(self.has(key) || hides_for_old_nodes) {
                 records.push(CoordinatorRecord { key: bytes.clone(), value: version.and_then(value_of) });
             }
         }

@@ -132,6 +132,20 @@ fn a_cleared_version_that_hides_a_schema_does_not_return() {
     assert_lasts_after_a_change(&topic, "");
 }
 
+/// Nodes of 0.2.0 do not read the list of hidden schemas.
+#[test]
+fn a_cleared_version_that_hides_a_schema_stays_until_the_upgrade_is_finalised() {
+    let hiding = version("a", 1, 1, "int", true);
+    let other = version("a", 2, 2, "bytes", true);
+    let registry = migrated(&[hiding.clone(), other.clone(), version("b", 1, 1, "long", false), clear("a")]);
+
+    let is_removed = |record: &CoordinatorRecord, format_version| {
+        registry.state.corrections(format_version).iter().any(|one| one.key == record.key && one.value.is_none())
+    };
+    assert!(is_removed(&other, 6) && !is_removed(&hiding, 6));
+    assert!(is_removed(&hiding, 7));
+}
+
 /// The id 1 had two schemas, and the first one is deleted permanently.
 fn after_deletion_of_first_schema() -> Registry {
     let mut registry = migrated(&[version("a", 1, 1, "int", false), version("b", 1, 1, "long", false)]);
