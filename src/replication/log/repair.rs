@@ -161,8 +161,8 @@ pub async fn has_free_offsets(log: &PartitionLog, from_offset: i64) -> Result<bo
 pub async fn restore_commit_markers(log: &PartitionLog, mended_from: i64, evicted: &[i64]) -> Result<bool, LogError> {
     let truncations = log.truncations();
     let mut markers = find_lost_markers(log, mended_from, evicted, StandIns::Stay).await?;
-    // Only if that helps, because a stand-in may end records that are still damaged, and so look needless.
-    if !markers.without_room.is_empty() {
+    // A stand-in that ends damaged records looks needless.
+    if !markers.without_room.is_empty() && !markers.has_met_damage {
         let moved = find_lost_markers(log, mended_from, evicted, StandIns::Move).await?;
         if moved.without_room.len() < markers.without_room.len() {
             markers = moved;
@@ -198,6 +198,8 @@ struct LostMarkers {
     producers: BTreeMap<i64, i64>,
     /// The producers for which no offset is left.
     without_room: Vec<i64>,
+    /// Whether the search has left out a damaged run.
+    has_met_damage: bool,
 }
 
 /// Changes nothing.
@@ -212,10 +214,12 @@ async fn find_lost_markers(
     let mut commits = Commits::of(log, end_offset)?;
     commits.unended.extend(evicted.iter().map(|producer_id| (*producer_id, log.start_offset())));
 
+    let mut has_met_damage = false;
     let mut at = log.start_offset();
     while at < end_offset {
         let mut patch = log.begin_patch(at..end_offset, PATCH_RUNS).await?;
         // A repair or a later mending deals with runs that are still damaged.
+        has_met_damage |= patch.damage.is_some();
         let usable = if patch.damage.is_none() { mended_from..end_offset } else { 0..0 };
         if stand_ins == StandIns::Move {
             let offsets = patch.commit_stand_ins().map(|(offset, _)| offset).filter(|offset| usable.contains(offset));
@@ -227,7 +231,7 @@ async fn find_lost_markers(
         commits.follow(&patch, &patch.free_offsets(usable));
         at = patch.offsets.end;
     }
-    Ok(commits.lost_markers())
+    Ok(LostMarkers { has_met_damage, ..commits.lost_markers() })
 }
 
 /// Finds committed transactions whose marker is lost. No row says where it was. A follower would take their records for a
