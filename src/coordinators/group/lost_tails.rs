@@ -239,7 +239,7 @@ impl GroupCoordinator {
         // The image with which each shard was last found to have no outdated offset.
         let mut checked = BTreeMap::<i32, Arc<MetadataImage>>::new();
         let mut logged = None;
-        for round in 0u64.. {
+        for round in (0..ROUNDS_PER_SEARCH).cycle() {
             tokio::time::sleep(INTERVAL).await;
             let image = Arc::clone(&self.environment.topics().image);
             let before = std::mem::take(&mut checked);
@@ -250,9 +250,7 @@ impl GroupCoordinator {
             let mut failure = None;
             for partition in self.runtime.partitions() {
                 let outdated = match before.get(&partition) {
-                    Some(before) if before.has_same_lost_tails(&image) && round % ROUNDS_PER_SEARCH != 0 => {
-                        Ok(Vec::new())
-                    }
+                    Some(before) if before.has_same_lost_tails(&image) && round > 0 => Ok(Vec::new()),
                     _ => self.read(partition, |shard| shard.outdated_offsets(None)).await,
                 };
                 // After an error of the shard, the next round tries again.
