@@ -169,6 +169,25 @@ async fn a_second_quorum_of_the_same_cluster_ends() {
     timeout(PATIENCE, quorum.node(1).joined()).await.expect("it waits for those who are gone").unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_second_quorum_ends_also_if_the_first_has_only_one_voter() {
+    let quorum = Quorum::new(2, 1);
+    quorum.up_alone(1).await;
+    quorum.node(1).joined().await.unwrap();
+    quorum.up_with_servers(2, &[1]).await;
+    timeout(PATIENCE, quorum.node(2).joined()).await.expect("it is no learner").unwrap();
+
+    quorum.down(1).await;
+    quorum.down(2).await;
+    quorum.empty(2);
+    quorum.up_alone(2).await;
+    timeout(PATIENCE, quorum.node(2).joined()).await.expect("nobody can tell it").unwrap();
+
+    quorum.up_alone(1).await;
+    let why = timeout(PATIENCE, quorum.node(2).refused()).await.expect("it goes on");
+    assert!(why.contains("second metadata quorum"), "{why}");
+}
+
 /// A single controller without its folder. The brokers have the only copy of the metadata.
 #[tokio::test(start_paused = true)]
 async fn the_only_controller_does_not_begin_anew_beside_brokers_that_know_more() {

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use super::raft::log_store::LogStore;
 use super::raft::{LeaderId, LogId, MemberId, QuorumTypes, Raft, RaftMetrics, WatchReceiver};
+use super::restored::TERM_JUMP;
 use super::storage::{QuorumSlot, QuorumStorage};
 use crate::cluster::ClusterError;
 use crate::cluster::decide::losses::FoundDirectory;
@@ -200,8 +201,10 @@ impl Witness {
     pub fn hear_of_entry(&self, log_id: LogId) {
         let promise = Promise { vote: log_id.leader_id, log_id: Some(log_id) };
         let mut state = self.state.lock();
-        let Some(member) = state.own.as_ref().filter(|own| own.lacks_as_only_voter(&promise)).map(|own| own.member)
-        else {
+        // A jump of the term shows that a person has restored the quorum without this node, which has forgotten nothing.
+        let is_after_restore = |own: &OwnVoter| log_id.leader_id.term >= own.promise().vote.term + TERM_JUMP / 2;
+        let lacks = |own: &&OwnVoter| own.lacks_as_only_voter(&promise) && !is_after_restore(own);
+        let Some(member) = state.own.as_ref().filter(lacks).map(|own| own.member) else {
             return;
         };
 

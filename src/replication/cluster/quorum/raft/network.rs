@@ -39,6 +39,8 @@ const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(10);
 pub enum TransportError {
     #[error("node {node} at {address} is not reachable: {what}")]
     Unreachable { node: BrokerId, address: String, what: String },
+    #[error("node {node} at {address} is not reachable: the node at this address is in another metadata quorum")]
+    OtherQuorum { node: BrokerId, address: String },
     #[error("node {node} at {address} does not answer the quorum: {refusal}")]
     Refused { node: BrokerId, address: String, refusal: Refusal },
     #[error("node {node} at {address} answered what was not asked: {what}")]
@@ -198,8 +200,7 @@ impl Network {
         let ((quorum, lineage), testimony) = quorum_id::split(rest);
         let is_same_cluster = !matches!(response, Response::Refused(Refusal::OtherCluster { .. }));
         if is_same_cluster && (self.quorum.rejects(quorum, &address) || self.quorum.is_fork(&lineage, node)) {
-            let what = "the node at this address is in another metadata quorum".to_owned();
-            return Err(TransportError::Unreachable { node, address: address.to_owned(), what });
+            return Err(TransportError::OtherQuorum { node, address: address.to_owned() });
         }
 
         self.contacts.witness.hear(self.member.node_id, testimony);
@@ -259,19 +260,29 @@ impl Peer {
     /// Sends entries or a snapshot, unless this node went back in time: its term could depose the real leader then. An
     /// only voter is elected without hearing anybody, so it first asks for the member's log ([`witness`]).
     async fn lead(&mut self, request: Request) -> Result<Response, CallError> {
-        let contacts = &self.network.contacts;
-        if !self.is_compared && contacts.witness.is_only_voter() {
-            match self.call(Request::Canvass).await? {
-                Response::Canvass(Standing { last_log_id: Some(last), .. }) => contacts.witness.hear_of_entry(last),
-                Response::Canvass(_) => {}
-                other => return Err(self.wrong(&other)),
-            }
-            self.is_compared = true;
+        if !self.is_compared && self.network.contacts.witness.is_only_voter() {
+            self.compare_logs().await?;
         }
-        if contacts.witness.forgotten().is_some() {
+        if self.network.contacts.witness.forgotten().is_some() {
             return Err(Unreachable::from_string("this node went back in time"));
         }
         self.call(request).await
+    }
+
+    async fn compare_logs(&mut self) -> Result<(), CallError> {
+        match self.network.ask(self.member.node_id, &self.address, Some(self.member), Request::Canvass).await {
+            Ok(Response::Canvass(Standing { last_log_id, .. })) => {
+                if let Some(last) = last_log_id {
+                    self.network.contacts.witness.hear_of_entry(last);
+                }
+                self.is_compared = true;
+                Ok(())
+            }
+            Ok(other) => Err(self.wrong(&other)),
+            // That node refuses the entries too. But they tell it that another quorum has a leader (`elsewhere.rs`).
+            Err(TransportError::Refused { .. } | TransportError::OtherQuorum { .. }) => Ok(()),
+            Err(error) => Err(Unreachable::new(&error)),
+        }
     }
 
     async fn send_snapshot(&mut self, vote: Vote, snapshot: Snapshot) -> Result<Vote, CallError> {
