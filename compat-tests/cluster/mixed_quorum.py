@@ -1,5 +1,7 @@
 """Voters of the last release and of this version make one metadata quorum, although their Raft libraries differ."""
 
+import time
+
 import releases
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from nodes import Cluster, Node, eventually, tool, until
@@ -39,6 +41,8 @@ def outgrow_the_log(node: Node) -> set[str]:
         set_config(admin, "small", "retention.ms", 3_600_000 + change)
 
     until("the leader has a snapshot", lambda: "saved a snapshot of the metadata" in node.log)
+    # It drops the entries only after its next attempt to reach the voter, at most 320 ms later. Nothing shows that.
+    time.sleep(2)
     return set(configs)
 
 
