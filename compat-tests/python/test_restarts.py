@@ -5,6 +5,7 @@ OTTLA_KIND names the broker (ottla or kafka). After kill -9, Kafka relies on the
 too.
 """
 
+import contextlib
 import os
 import pathlib
 import sys
@@ -17,7 +18,7 @@ import pytest
 from confluent_kafka import Producer
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType
-from kafka.errors import KafkaError
+from kafka.errors import KafkaConnectionError, KafkaError
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "oracle"))
 import brokers
@@ -168,10 +169,17 @@ def test_an_idempotent_producer_outlives_kills_and_nothing_is_lost_or_doubled(br
         assert all(place.get(o) == v for o, v in acknowledged[partition]), "every acknowledged record is where it was said to be"
 
 
+class PatientMember(kp.Member):
+    def poll_once(self):
+        # While the only broker is down, kafka-python sometimes raises the error of a connection from poll().
+        with contextlib.suppress(KafkaConnectionError):
+            super().poll_once()
+
+
 def test_a_group_goes_on_after_a_kill(broker):
     admin = admin_of(broker)
     admin.create_topics({"read": {"num_partitions": 4, "replication_factor": 1}}, wait_for_metadata=True)
-    members = [kp.Member("read", "readers", name=f"member-{i}", bootstrap_servers=broker.bootstrap, auto_commit_interval_ms=100, session_timeout_ms=6000) for i in range(2)]
+    members = [PatientMember("read", "readers", name=f"member-{i}", bootstrap_servers=broker.bootstrap, auto_commit_interval_ms=100, session_timeout_ms=6000) for i in range(2)]
     try:
         for member in members:
             member.begin()
@@ -182,7 +190,7 @@ def test_a_group_goes_on_after_a_kill(broker):
         broker.kill()
         broker.start()
         send(broker, 200, 400)
-        common.wait_until(lambda: len({r[:2] for r in common.consumed(members)}) == 400, lambda: f"{len({r[:2] for r in common.consumed(members)})} of 400", within_s=60)
+        common.wait_until(lambda: len({r[:2] for r in common.consumed(members)}) == 400, lambda: f"{len({r[:2] for r in common.consumed(members)})} of 400, errors: {[m.error for m in members]}", within_s=60)
         assert sorted(int(v) for v in {r[2] for r in common.consumed(members)}) == list(range(400))
         common.settle(members, range(4), [2, 2], within_s=60)
     finally:
