@@ -228,7 +228,8 @@ fn check_open_transactions(history: impl AsyncFn(u64)) {
     let finding = |seed| archives::finding_in(seed, history(seed));
     assert_eq!((0..8).find_map(finding), None);
 
-    let found = OldBug::OpenIsCommitted.put_back(|| (0..100).find_map(finding));
+    // Few seeds ask a source before it has caught up. The search ends with the first one.
+    let found = OldBug::OpenIsCommitted.put_back(|| (0..1000).find_map(finding));
     assert!(found.as_ref().is_some_and(|said| said.contains("instead of")), "{found:?}");
 }
 
