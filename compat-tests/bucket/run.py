@@ -18,6 +18,7 @@ from collections.abc import Callable
 
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path += [str(HERE.parent / "cluster"), str(HERE.parent / "adopt")]
+import calm_polls  # noqa: E402
 import runner  # noqa: E402
 from job_limit import JobLimit  # noqa: E402
 from stores import FolderStore, Minio, MinioStore, Store, use_test_keys  # noqa: E402
@@ -47,6 +48,7 @@ def main() -> int:
     parser.add_argument("words", nargs="*", default=[""], help="run only the tests whose names contain one of these")
     parser.add_argument("--only", choices=["folder", "minio"], default="", help="use only this kind of bucket")
     args = parser.parse_args()
+    calm_polls.restart_with_library()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     use_test_keys()
     tests = all_tests({"folder": FolderStore, "minio": lambda: MinioStore(minio)})

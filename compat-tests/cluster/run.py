@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tests clusters of real processes that are killed, paused and started again. OTTLA_BIN names the program.
 
-Needs confluent-kafka, so run it with the Python of compat-tests/python/venv.sh.
+Needs a C compiler, and confluent-kafka: run it with the Python of compat-tests/python/venv.sh.
 run.py [NAME...] runs only the tests whose names contain one of these. The last line is "N passed, N failed".
 OTTLA_CLUSTER_JOBS says how many tests run at a time.
 """
@@ -13,6 +13,7 @@ import pathlib
 import signal
 import sys
 
+import calm_polls
 import mixed_quorum
 import mixed_versions
 import releases
@@ -36,6 +37,7 @@ def all_tests() -> dict[str, runner.Test]:
 
 
 def main() -> int:
+    calm_polls.restart_with_library()
     # Debian has iptables in this folder, which not every user has in the path.
     os.environ["PATH"] += ":/usr/sbin"
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))

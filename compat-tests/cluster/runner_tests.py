@@ -3,6 +3,7 @@
 import contextlib
 import os
 import pathlib
+import select
 import subprocess
 import tempfile
 import time
@@ -43,6 +44,14 @@ def record_missing() -> None:
 class ScriptNode(Node):
     def command(self, _: pathlib.Path) -> list[str]:
         return ["sh", "-c", self.settings["script"]]
+
+
+def test_a_busy_loop_of_polls_waits_only_in_the_tests_own_process() -> None:
+    began = time.monotonic()
+    for _ in range(100):
+        select.poll().poll(0)
+    assert time.monotonic() - began > 0.09
+    assert "/proc/self/fd" not in os.environ.get("LD_PRELOAD", "")
 
 
 def test_the_runner_takes_more_jobs_only_while_the_machine_has_time() -> None:

@@ -54,7 +54,7 @@ tools_of() {
         old-clients) echo venv jdk mvn go node ;;
         registry) echo venv jdk mvn go node openssl curl ;;
         adopt) echo venv jdk mvn old-java gcc ;;
-        bucket) echo venv jdk mvn ;;
+        bucket) echo venv jdk mvn gcc ;;
         go) echo go ;;
         node) echo node ;;
         console) echo venv jdk mvn node curl chromium openssl ;;
