@@ -66,7 +66,8 @@ def faketime() -> tuple[str, ...]:
     library = next(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
     if library is None:
         raise NotRun("it needs faketime, which is not installed")
-    return ("env", f"LD_PRELOAD={library}", "FAKETIME_DONT_FAKE_MONOTONIC=1")
+    # With this library, the timed waits of jemalloc's background threads can end at once, and the threads then take a core.
+    return ("env", f"LD_PRELOAD={library}", "FAKETIME_DONT_FAKE_MONOTONIC=1", "_RJEM_MALLOC_CONF=background_thread:false")
 
 
 def run_with_clock_ahead(voters: int) -> None:

@@ -1,20 +1,19 @@
 """Disks that fail, bytes that change, folders that are lost, and copies of a busy broker."""
 
 import contextlib
-import pathlib
 import re
 import shutil
 import signal
 import subprocess
 import time
 
+from confirmed_retention import faketime
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from doubt import commit, coordinator
 from founding import machines, makes_topic, until_all_vote
 from load import Writer, consumer, read_all
 from losses import RECORDS, create, log_dirs, read, write
 from nodes import CLUSTER_ID, OTTLA, Cluster, Node, tool, until
-from outcomes import NotRun
 from replication import bootstrap, in_sync, until_in_sync
 
 # Larger than the files in which a broker notes how it runs, and smaller than its records.
@@ -242,16 +241,14 @@ def test_another_machine_takes_the_place_of_a_lost_one() -> None:
 
 def test_a_clock_that_is_set_right_disturbs_no_group() -> None:
     """The coordinator's clock was an hour ahead."""
-    library = next(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
-    if library is None:
-        raise NotRun("it needs faketime, which is not installed")
+    within = faketime()
     with Cluster(settings={"offsets.topic.num.partitions": 1}) as cluster, contextlib.ExitStack() as members:
         tool("topics", "--create", "--topic", "orders", "--partitions", 6, "--replication-factor", 3, node=cluster.nodes[1])
         until("the first commit", lambda: commit(consumer(bootstrap(cluster), **{"group.id": "billing"}), 0))
         wrong = coordinator(cluster, "billing")
         clock = wrong.folder / "clock"
         clock.write_text("+3600")
-        wrong.within = ("env", f"LD_PRELOAD={library}", f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_DONT_FAKE_MONOTONIC=1", "FAKETIME_NO_CACHE=1")
+        wrong.within = (*within, f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_NO_CACHE=1")
         assert wrong.stop() == 0
         cluster.restart(wrong)
         until_in_sync(cluster, 3, "__consumer_offsets")
