@@ -45,11 +45,19 @@ def each_failed_call(node: Node, count: int = 1, step: int = 1) -> Iterator[int]
 
 def try_start(node: Node) -> str:
     """Returns what the node has logged until it has ended, or was ready."""
-    before = len(node.log)
+    path = node.folder / "log"
+    before = path.stat().st_size
+
+    def logged() -> str:
+        # The log has up to thousands of earlier starts.
+        with open(path, "rb") as log:
+            log.seek(before)
+            return log.read().decode(errors="replace")
+
     node.start()
-    until("it has ended or is ready", lambda: node.process.poll() is not None or " ready " in node.log[before:], 60, 0.005)
+    until("it has ended or is ready", lambda: node.process.poll() is not None or " ready " in logged(), 60, 0.005)
     node.kill()
-    return str(node.log[before:])
+    return logged()
 
 
 def check_keeps_refusing(node: Node, words: str, counts: tuple[int, ...] = (1, BURST)) -> None:
