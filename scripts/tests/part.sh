@@ -193,7 +193,8 @@ run() {
             count bucket "$folder/run.sh" --only folder
             ;;
         adopt)
-            count adopt "$(compat-tests/python/venv.sh)" -m pytest "$folder"
+            # These tests wait most of the time.
+            count adopt "$(compat-tests/python/venv.sh)" -m pytest --numprocesses=2 "$folder"
             [ "$(id -u)" -eq 0 ] || missing file-owners "it gives files to another user, for which it needs root"
             ;;
         security) count security "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;
