@@ -78,10 +78,10 @@ class Scheduling(unittest.TestCase):
         self.assertEqual(self.next_name("rust java", "cluster", jobs=2), "java")
 
     def test_the_compiler_needs_no_free_core_but_waits_for_its_turn(self) -> None:
-        self.assertEqual(self.next_name("lints java", "compose"), "lints")
-        self.assertIsNone(self.next_name("java lints", "compose"))
-        self.assertIsNone(self.next_name("lints java", "build compose"))
-        self.assertIsNone(self.next_name("little-memory simulation", "compose"))
+        self.assertEqual(self.next_name("lints java", "adopt console"), "lints")
+        self.assertIsNone(self.next_name("java lints", "adopt console"))
+        self.assertIsNone(self.next_name("lints java", "build adopt console"))
+        self.assertIsNone(self.next_name("little-memory simulation", "adopt console"))
 
     def test_only_the_background_runs_beside_a_load_generator(self) -> None:
         self.assertIsNone(self.next_name("go", "little-memory"))
@@ -90,7 +90,7 @@ class Scheduling(unittest.TestCase):
         self.assertEqual(self.next_name("little-memory go", "build"), "little-memory")
 
     def test_nothing_starts_while_the_cores_are_busy(self) -> None:
-        self.assertIsNone(self.next_name("go", "bucket oracle"))
+        self.assertIsNone(self.next_name("go", "bucket java"))
         self.assertEqual(self.next_name("go", "rust java", jobs=3), "go")
         self.assertIsNone(self.next_name("go", "node", jobs=1))
 
