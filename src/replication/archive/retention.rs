@@ -90,7 +90,7 @@ async fn retain(
     checks_age: bool,
 ) -> Result<(), ArchiveError> {
     let Ok(_no_repair) = partition.chain_lock().try_read() else { return Ok(()) };
-    // The settings must be at least as new as the epoch.
+    // The settings must be at least as new as the epoch. The quorum begins a new one when a retention is raised.
     let leader_epoch = partition.check_leader(-1)?.leader_epoch;
     let (id, config) = (partition.id(), partition.config());
     let archive = partition.archive().unwrap_or_default();

@@ -1,6 +1,7 @@
 //! The keeper with a real quorum of one, a bucket in memory and a paused clock.
 
 mod claims;
+mod late_trims;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;

@@ -137,7 +137,7 @@ fn a_late_request_does_not_clear_the_archive_of_a_topic_that_stays_in_the_bucket
         (ConfigResource::all_brokers(), "log.cleanup.policy", Some("delete"), &kept),
         (own.clone(), "cleanup.policy", Some("compact, delete"), &cleared),
         (ConfigResource::all_brokers(), "log.cleanup.policy", Some("old"), &cleared),
-        (own, "retention.ms", Some("1"), &cleared),
+        (own, "segment.ms", Some("1"), &cleared),
         (ConfigResource::topic("other"), "cleanup.policy", Some("delete"), &cleared),
     ] {
         let image = &mut world(partition(&[1], &[1]));

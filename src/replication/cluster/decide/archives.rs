@@ -98,7 +98,8 @@ pub(super) fn forget_notes(image: &MetadataImage, topic_id: Uuid) -> impl Iterat
 }
 
 /// What must be committed together with these changes of configurations. If a topic stays in the bucket after all, its
-/// replicas evict again. A new leader epoch refuses a [`ArchiveChange::Clear`] that is still on its way.
+/// replicas evict again. A new leader epoch refuses a [`ArchiveChange::Clear`] that is still on its way. It also
+/// refuses a [`ArchiveChange::Trim`] by a retention that has been raised since.
 pub(super) fn fence_clearing(image: &MetadataImage, records: &[Record]) -> Vec<Record> {
     let staying: Vec<&ConfigResource> = records.iter().filter_map(|record| may_stay_in_bucket(image, record)).collect();
     if staying.is_empty() {
@@ -119,18 +120,31 @@ pub(super) fn fence_clearing(image: &MetadataImage, records: &[Record]) -> Vec<R
     archived.filter_map(|(id, _)| fence(id)).collect()
 }
 
-/// The topic or broker, if this record may take back a reason to leave the bucket.
+/// The topic or broker, if this record may take back a reason for records to leave the bucket.
 fn may_stay_in_bucket<'a>(image: &MetadataImage, record: &'a Record) -> Option<&'a ConfigResource> {
     let Record::ConfigChanged { resource, key, value } = record else { return None };
-    let is_changed = image.configs(resource).and_then(|configs| configs.get(key)) != value.as_ref();
+    let before = image.configs(resource).and_then(|configs| configs.get(key));
+    let is_changed = before != value.as_ref();
     let value = value.as_deref().unwrap_or_default().trim();
     let takes_back = match (resource.kind, &**key) {
-        (ResourceKind::Topic, "cleanup.policy") | (ResourceKind::Broker, "log.cleanup.policy") => !has_compact(value),
+        (ResourceKind::Topic, "cleanup.policy") | (ResourceKind::Broker, "log.cleanup.policy") => {
+            !has_compact(value) || !value.contains("delete")
+        }
+        (ResourceKind::Topic, "retention.ms" | "retention.bytes")
+        | (ResourceKind::Broker, "log.retention.ms" | "log.retention.bytes") => {
+            !before.is_some_and(|before| is_lowered(before, value))
+        }
         (ResourceKind::Topic, "remote.storage.enable") => !value.eq_ignore_ascii_case("false"),
         (ResourceKind::Topic, "remote.log.delete.on.disable") => !value.eq_ignore_ascii_case("true"),
         _ => false,
     };
     (is_changed && takes_back).then_some(resource)
+}
+
+/// A negative retention has no limit.
+fn is_lowered(before: &str, after: &str) -> bool {
+    let limit = |text: &str| text.trim().parse().ok().map(|number: i64| u64::try_from(number).unwrap_or(u64::MAX));
+    limit(before).zip(limit(after)).is_some_and(|(before, after)| after < before)
 }
 
 fn check_leader(
