@@ -19,6 +19,8 @@ use crate::replica::compactor::clean_ends::CleanEnds;
 use crate::replica::compactor::confirmed_time::ConfirmedTime;
 use crate::replica::compactor::{Compactor, CompactorParts};
 use crate::replica::confirmed_time::confirmed_time;
+use crate::replica::partition::ReplicaError;
+use crate::replica::partition::retention::RetentionLimit;
 use crate::replica::usage;
 use crate::replica::{Chosen, Partition, truncated};
 use crate::status::few_replicas;
@@ -248,11 +250,7 @@ async fn retention(broker: Arc<Broker>) {
     ticks.tick().await;
     loop {
         let changes = broker.replicas.changes();
-        let time = wait_for_time(&broker).await;
-        let mut moved = 0;
-        for partition in broker.replicas.partitions() {
-            moved += u32::from(retain(&broker, &partition, &time).await);
-        }
+        let moved = retention_round(&broker, || broker.replicas.partitions()).await;
         if moved > 0 {
             info!(partitions = moved, "deleted expired records");
         }
@@ -293,15 +291,11 @@ async fn sizes(broker: Arc<Broker>) {
             // One run more than that may stay.
             partition.log().size_bytes() > most_bytes.saturating_add(RUN_TARGET_BYTES as u64)
         };
-        if limited.partitions().iter().any(is_too_large) {
-            let time = wait_for_time(&broker).await;
-            for partition in limited.partitions() {
-                if is_too_large(partition) {
-                    retain(&broker, partition, &time).await;
-                }
-            }
-        }
-        checked_bytes = live_bytes();
+        let too_large = || Vec::from_iter(limited.partitions().iter().filter(|one| is_too_large(one)).cloned());
+        let has_deleted = !too_large().is_empty() && retention_round(&broker, too_large).await > 0;
+
+        // A round does not count what was written meanwhile, so another one may have to follow.
+        checked_bytes = if has_deleted { 0 } else { live_bytes() };
     }
 }
 
@@ -318,10 +312,14 @@ async fn offset_expiry(broker: Arc<Broker>) {
 
 /// Waits until the other nodes confirm a time.
 async fn wait_for_time(broker: &Broker) -> RetentionTime {
+    until_confirmed(|| confirmed_time(&broker.cluster, &broker.replicas)).await
+}
+
+async fn until_confirmed<T, F: Future<Output = Option<T>>>(ask: impl Fn() -> F) -> T {
     let mut warns_at = Some(Instant::now() + CONFIRMED_WITHIN);
     loop {
-        if let Some(time) = confirmed_time(&broker.cluster, &broker.replicas).await {
-            return time;
+        if let Some(confirmed) = ask().await {
+            return confirmed;
         }
         if warns_at.take_if(|at| *at <= Instant::now()).is_some() {
             warn!("retention and compaction wait until the quorum confirms that this broker has the newest settings");
@@ -330,22 +328,48 @@ async fn wait_for_time(broker: &Broker) -> RetentionTime {
     }
 }
 
+/// Deletes what had expired before the quorum confirmed this broker's settings. Returns in how many partitions.
+async fn retention_round(broker: &Broker, partitions: impl Fn() -> Vec<Arc<Partition>> + Sync) -> u32 {
+    let ask = || async {
+        let mut limits = Vec::new();
+        for partition in partitions() {
+            match partition.retention_limit().await {
+                Ok(limit) => limits.push((partition, limit)),
+                Err(error) => warn_of_failed_retention(&partition, &error),
+            }
+        }
+        confirmed_time(&broker.cluster, &broker.replicas).await.map(|time| (limits, time))
+    };
+    let (limits, time) = until_confirmed(ask).await;
+
+    let mut moved = 0;
+    for (partition, limit) in limits {
+        moved += u32::from(retain(broker, &partition, limit, &time).await);
+    }
+    moved
+}
+
+fn warn_of_failed_retention(partition: &Partition, error: &ReplicaError) {
+    let (topic, index) = (partition.topic(), partition.id().partition);
+    warn!(%topic, partition = index, %error, "cannot delete expired records; trying again at the next check");
+}
+
 /// Returns whether records were deleted.
-async fn retain(broker: &Broker, partition: &Partition, time: &RetentionTime) -> bool {
+async fn retain(broker: &Broker, partition: &Partition, limit: RetentionLimit, time: &RetentionTime) -> bool {
     // In Kafka, only the cleaner applies the retention of `compact,delete`.
     if partition.config().cleanup_compact && !has_cleaner(broker) {
         return false;
     }
 
     let (topic, index) = (partition.topic(), partition.id().partition);
-    match partition.retain(time).await {
+    match partition.retain(limit, time).await {
         Ok(None) => false,
         Ok(Some(log_start_offset)) => {
             debug!(%topic, partition = index, log_start_offset, "deleted expired records");
             true
         }
         Err(error) => {
-            warn!(%topic, partition = index, %error, "cannot delete expired records; trying again at the next check");
+            warn_of_failed_retention(partition, &error);
             false
         }
     }

@@ -22,7 +22,7 @@ mod lost_tail;
 mod outdated_chain;
 mod recovery;
 mod replication;
-mod retention;
+pub mod retention;
 pub mod retries;
 mod rewinds;
 mod space;

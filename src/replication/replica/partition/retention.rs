@@ -27,30 +27,69 @@ struct Sighting {
     at_ms: i64,
 }
 
+/// How far a round of retention may delete. Take it before the quorum confirms the settings: later records may have been
+/// written under a longer retention, which this broker has not heard of yet.
+#[derive(Clone, Copy)]
+pub struct RetentionLimit {
+    high_watermark: i64,
+    /// Where `retention.bytes` let the log start. Later records must not push earlier ones out either.
+    start_by_size: i64,
+    truncations: usize,
+}
+
 impl Partition {
+    pub async fn retention_limit(&self) -> Result<RetentionLimit, ReplicaError> {
+        let config = self.config();
+        let truncations = self.log.truncations();
+        let high_watermark = self.high_watermark();
+
+        let start_by_size = match by_size(&config, high_watermark).filter(|_| self.expires_on_disk(&config)) {
+            Some(retention) => self.log.retained_from(retention).await?,
+            None => 0,
+        };
+        Ok(RetentionLimit { high_watermark, start_by_size, truncations })
+    }
+
     /// Removes records after the topic's retention (`cleanup.policy=delete`). Returns the new log start offset if it
     /// has moved.
-    pub async fn retain(&self, time: &RetentionTime) -> Result<Option<i64>, ReplicaError> {
+    pub async fn retain(&self, limit: RetentionLimit, time: &RetentionTime) -> Result<Option<i64>, ReplicaError> {
         let config = self.config();
-        if !config.cleanup_delete || self.is_tiered() || self.gone.load(Ordering::Acquire) {
+        if !self.expires_on_disk(&config) {
             return Ok(None);
         }
-        let is_unchanged = || Arc::ptr_eq(&config, &self.config());
+
+        let still_applies = || Arc::ptr_eq(&config, &self.config()) && self.log.truncations() == limit.truncations;
+        let mut moved = None;
+        if let Some(retention) = by_size(&config, limit.start_by_size)
+            && limit.start_by_size > self.log.start_offset()
+        {
+            moved = self.log.retain(retention, Reason::Retention, still_applies).await?;
+        }
+        if config.retention_ms >= 0 {
+            let end_offset = limit.high_watermark.min(self.high_watermark());
+            moved = self.retain_by_age(&config, end_offset, time, still_applies).await?.or(moved);
+        }
+        Ok(moved)
+    }
+
+    fn expires_on_disk(&self, config: &TopicConfig) -> bool {
+        config.cleanup_delete && !self.is_tiered() && !self.gone.load(Ordering::Acquire)
+    }
+
+    async fn retain_by_age(
+        &self,
+        config: &TopicConfig,
+        end_offset: i64,
+        time: &RetentionTime,
+        still_applies: impl Fn() -> bool + Sync,
+    ) -> Result<Option<i64>, ReplicaError> {
+        let older_than_ms = time.expired_before_ms(config.retention_ms);
         let retention = Retention {
-            older_than_ms: (config.retention_ms >= 0).then(|| time.expired_before_ms(config.retention_ms)),
-            keep_bytes: u64::try_from(config.retention_bytes).ok(),
-            end_offset: self.high_watermark(),
+            older_than_ms: Some(older_than_ms),
+            keep_bytes: None,
+            end_offset,
             untimed_end_offset: i64::MAX,
         };
-        let Some(older_than_ms) = retention.older_than_ms else {
-            let is_limited = retention.keep_bytes.is_some();
-            return Ok(if is_limited {
-                self.log.retain(retention, Reason::Retention, is_unchanged).await?
-            } else {
-                None
-            });
-        };
-
         let furthest_start = self.log.retained_from(retention).await?;
         if furthest_start <= self.log.start_offset() {
             return Ok(None);
@@ -62,18 +101,13 @@ impl Partition {
         let untimed_end_offset = expired.map_or(0, |seen| seen.end_offset);
         // Nobody here knows the age of the records in a hole. Other replicas would follow the start, and delete them.
         let first_hole = self.gap().filter(|_| self.look_at_damage(|damage| damage.has_holes));
-        let end_offset = self.start_of_late_runs(furthest_start, &config).await?.min(first_hole.unwrap_or(i64::MAX));
+        let end_offset = self.start_of_late_runs(furthest_start, config).await?.min(first_hole.unwrap_or(i64::MAX));
         let limits = Retention { untimed_end_offset, end_offset, ..retention };
-        let mut moved = self.log.retain(limits, Reason::Retention, is_unchanged).await?;
-
-        if end_offset < furthest_start && retention.keep_bytes.is_some() {
-            let by_size = Retention { older_than_ms: None, ..retention };
-            moved = self.log.retain(by_size, Reason::Retention, is_unchanged).await?.or(moved);
-        }
+        let moved = self.log.retain(limits, Reason::Retention, &still_applies).await?;
 
         let start_offset = self.log.start_offset();
         let is_ageing = expired.is_none() && sighting.is_some_and(|seen| seen.end_offset > start_offset);
-        if start_offset < end_offset && !is_ageing {
+        if start_offset < end_offset && !is_ageing && still_applies() {
             may_block(|| self.note(Sighting { end_offset: retention.end_offset, at_ms: time.now_ms }))?;
         }
         Ok(moved)
@@ -148,6 +182,12 @@ impl Partition {
     }
 }
 
+/// `None` without `retention.bytes`.
+fn by_size(config: &TopicConfig, end_offset: i64) -> Option<Retention> {
+    let keep_bytes = u64::try_from(config.retention_bytes).ok()?;
+    Some(Retention { older_than_ms: None, keep_bytes: Some(keep_bytes), end_offset, untimed_end_offset: i64::MAX })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,9 +205,38 @@ mod tests {
         assert_eq!(repaired.find_gap(), Some(0));
         let mut much_later = RetentionTime::default();
         much_later.now_ms = i64::MAX / 2;
-        assert_eq!(repaired.retain(&much_later).await, Ok(None));
+        let limit = repaired.retention_limit().await.unwrap();
+        assert_eq!(repaired.retain(limit, &much_later).await, Ok(None));
 
         repaired.change_damage(|damage| *damage = Default::default());
-        assert_eq!(repaired.retain(&much_later).await, Ok(Some(1)));
+        assert_eq!(repaired.retain(limit, &much_later).await, Ok(Some(1)));
+    }
+
+    #[tokio::test]
+    async fn records_that_come_after_the_confirmation_let_nothing_expire() {
+        let mut much_later = RetentionTime::default();
+        much_later.now_ms = i64::MAX / 2;
+
+        for (retention_ms, retention_bytes, starts) in [(1, -1, [2, 4]), (-1, 1, [1, 3])] {
+            let (_store, partition) = fixture();
+            let mut config = (*partition.config()).clone();
+            config.retention_ms = retention_ms;
+            config.retention_bytes = retention_bytes;
+            partition.set_config(Arc::new(config));
+            partition.set_leadership(&led_by(ME, 0, 1, 1));
+            let append_two = async || {
+                for _ in 0..2 {
+                    append(&partition).unwrap().done().await.unwrap();
+                }
+            };
+
+            append_two().await;
+            let limit = partition.retention_limit().await.unwrap();
+            append_two().await;
+            assert_eq!(partition.retain(limit, &much_later).await, Ok(Some(starts[0])));
+
+            let next_limit = partition.retention_limit().await.unwrap();
+            assert_eq!(partition.retain(next_limit, &much_later).await, Ok(Some(starts[1])));
+        }
     }
 }
