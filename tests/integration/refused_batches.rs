@@ -3,13 +3,15 @@
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
+use kafka_protocol::messages::{ApiVersionsRequest, ProduceRequest};
+use ottla::inside::protocol::{BatchBuilder, Compression};
+use std::sync::Barrier;
 use std::time::Duration;
 
 use crate::PATIENCE;
 use crate::broker::Embedded;
-use crate::client::{Client, PRODUCE, batch, batch_at, produce_request};
+use crate::client::{Client, PRODUCE, batch, batch_at, produce_request, text};
 
 const UNKNOWN: Option<ResponseError> = Some(ResponseError::UnknownTopicOrPartition);
 const HELD_BACK: Option<ResponseError> = Some(ResponseError::NotEnoughReplicas);
@@ -122,4 +124,72 @@ fn new_records_with_old_sequence_numbers_are_no_retry() {
     assert_eq!(codes, [0, 0, 0, 0, 0, ResponseError::OutOfOrderSequenceNumber.code()]);
     let values: Vec<Bytes> = client.read_all("topic", 0, 0).into_iter().map(|(_, value)| value).collect();
     assert_eq!(values, ["first", "other", "next"]);
+}
+
+#[test]
+fn records_with_other_headers_are_new_unless_sarama_may_have_sent_them() {
+    let broker = Embedded::start(&[]);
+    broker.client().create_topic("topic", 1, &[]);
+
+    let clients = [(None, "kafkajs"), (Some("kgo"), "shop"), (Some("sarama"), "kafkajs-bridge"), (None, "shop")];
+    let added = Vec::from_iter((7..).zip(clients).map(|(producer_id, (software, client_id))| {
+        let mut client = broker.client().named(client_id);
+        if let Some(software) = software {
+            let hello = ApiVersionsRequest::default().with_client_software_name(text(software));
+            client.call(3, &hello.with_client_software_version(text("1.0")));
+        }
+
+        let before = client.list_offset("topic", 0, -1).offset;
+        for (timestamp_ms, header) in (1000..).zip(["first", "other", "other"]) {
+            let mut records = BatchBuilder::new(Compression::None).producer(producer_id, 0, 0);
+            records.add(timestamp_ms, None, Some(b"same"), &[(b"event", Some(header.as_bytes()))]);
+            client.append("topic", 0, records.build().unwrap().freeze());
+        }
+        client.list_offset("topic", 0, -1).offset - before
+    }));
+    assert_eq!(added, [2, 2, 1, 1]);
+}
+
+#[test]
+fn batches_are_compared_however_large_they_are_after_decompression() {
+    let broker = Embedded::start(&[]);
+    let mut client = broker.client();
+    let large = vec![0; 17 * 1024 * 1024];
+
+    // A batch that the broker compresses anew holds some of the memory that the comparison needs.
+    for (topic, compression) in [("kept", "producer"), ("converted", "lz4")] {
+        client.create_topic(topic, 1, &[("compression.type", compression)]);
+        let offsets = [(1, "first"), (2, "other"), (3, "other")].map(|(timestamp_ms, value)| {
+            let mut records = BatchBuilder::new(Compression::Zstd).producer(7, 0, 0);
+            records.add(0, None, Some(&large), &[]);
+            records.add(timestamp_ms, None, Some(value.as_bytes()), &[]);
+            client.append(topic, 0, records.build().unwrap().freeze())
+        });
+        assert_eq!(offsets, [0, 2, 2], "{topic}");
+    }
+}
+
+/// The request of a failed send can still be under way on its old connection.
+#[test]
+fn of_two_batches_that_race_with_the_same_sequence_numbers_each_acknowledged_one_is_stored() {
+    const PRODUCERS: i64 = 3000;
+    let broker = Embedded::start(&[]);
+    broker.client().create_topic("topic", 1, &[]);
+
+    let together = Barrier::new(2);
+    let race = |mut client: Client, value: &str| {
+        let is_acknowledged = |producer_id: &i64| {
+            let request = produce_request("topic", 0, batch((*producer_id, 0, 0), &[value])).with_acks(1);
+            together.wait();
+            client.call(PRODUCE, &request).responses[0].partition_responses[0].error_code == 0
+        };
+        (0..PRODUCERS).filter(is_acknowledged).count()
+    };
+    let (old, new) = (broker.client(), broker.client());
+    let acknowledged = std::thread::scope(|scope| {
+        let late = scope.spawn(|| race(old, "late"));
+        race(new, "new") + late.join().unwrap()
+    });
+
+    assert_eq!(broker.client().read_all("topic", 0, 0).len(), acknowledged);
 }

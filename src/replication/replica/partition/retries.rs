@@ -6,14 +6,9 @@ use bytes::Bytes;
 use super::{Partition, ReplicaError};
 use crate::log::LogError;
 use crate::log::read::ReadRange;
-use crate::protocol::batch_error::BatchError;
-use crate::protocol::record_batch::{BatchView, Batches};
-use crate::protocol::records::RecordReader;
+use crate::protocol::record_batch::Batches;
 use crate::types::budget::Budget;
 use crate::types::limits::RUN_TARGET_BYTES;
-
-/// Batches are compared up to this size after decompression. That needs no reservation of memory.
-const COMPARED_BYTES: usize = 16 * 1024 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstCopy {
@@ -55,22 +50,16 @@ impl Partition {
         self.progress.written.wait_for(offset + 1).done().await
     }
 
-    /// Whether the written batch at this offset has other keys or values than `batch`. `None` if it is gone.
-    pub async fn has_other_records_than(
-        &self,
-        batch: &BatchView<'_>,
-        base_offset: i64,
-        memory: &Budget,
-    ) -> Result<Option<bool>, LogError> {
-        let stored = match self.batch_at(base_offset, memory).await {
-            Ok(Some(stored)) => stored,
-            Ok(None) | Err(LogError::OffsetOutOfRange { .. }) => return Ok(None),
+    /// The written batch at this offset. `None` if it is gone.
+    pub async fn stored_batch(&self, base_offset: i64, memory: &Budget) -> Result<Option<Bytes>, LogError> {
+        match self.batch_at(base_offset, memory).await {
+            Err(LogError::OffsetOutOfRange { .. }) => Ok(None),
             Err(error) => {
                 self.read_failed(&error);
-                return Err(error);
+                Err(error)
             }
-        };
-        Ok(Some(BatchView::parse(&stored).and_then(|stored| differs(&stored, batch)).unwrap_or(false)))
+            stored => stored,
+        }
     }
 
     fn may_have_compacted(&self) -> bool {
@@ -102,52 +91,5 @@ impl Partition {
             header.base_offset == base_offset && header.record_count > 0 && !header.attributes.is_control()
         });
         Ok(first.map(|batch| piece.slice_ref(batch.bytes)))
-    }
-}
-
-/// Compaction may have removed some of the stored records. Timestamps and headers do not count, because Sarama sets them
-/// anew for a retry.
-fn differs(stored: &BatchView<'_>, sent: &BatchView<'_>) -> Result<bool, BatchError> {
-    let mut stored_records = RecordReader::new(stored, COMPARED_BYTES)?;
-    let mut sent_records = RecordReader::new(sent, COMPARED_BYTES)?;
-
-    while let Some(kept) = stored_records.next().transpose()? {
-        let index = kept.offset - stored.header.base_offset;
-        while let Some(record) = sent_records.next().transpose()? {
-            if i64::from(record.index) < index {
-                continue;
-            }
-            if (record.key, record.value) != (kept.key, kept.value) {
-                return Ok(true);
-            }
-            break;
-        }
-    }
-    Ok(false)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::protocol::batch_builder::BatchBuilder;
-    use crate::protocol::compression::Compression;
-
-    fn batch(mut builder: BatchBuilder, records: &[(i32, &str)]) -> Vec<u8> {
-        for (delta, value) in records {
-            builder.add_at(*delta, 5, None, Some(value.as_bytes()), std::iter::empty());
-        }
-        builder.build().unwrap().to_vec()
-    }
-
-    #[test]
-    fn only_the_records_that_compaction_has_left_are_compared() {
-        let stored = batch(BatchBuilder::new(Compression::Gzip).base_offset(70), &[(1, "b"), (3, "d")]);
-        for (values, expected) in
-            [(["a", "b", "c", "d"], false), (["x", "b", "x", "d"], false), (["a", "b", "c", "x"], true)]
-        {
-            let sent = batch(BatchBuilder::default(), &Vec::from_iter((0..).zip(values)));
-            let (stored, sent) = (BatchView::parse(&stored).unwrap(), BatchView::parse(&sent).unwrap());
-            assert_eq!(differs(&stored, &sent).unwrap(), expected, "{values:?}");
-        }
     }
 }

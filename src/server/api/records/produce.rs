@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::produce_in_transaction::{ADDING_VERSION, Confirmed};
 use super::retries::{Condition, would_store_twice};
-use super::reused_sequences::{Judge, Verdict};
+use super::reused_sequences::{Judge, Verdict, retries_with_same_headers};
 use super::{fetch, produce_in_transaction, schema_validation};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
@@ -382,16 +382,14 @@ async fn append_valid(
     let opens_all = broker.config().record_validation == RecordValidation::Full;
     let rules = produced::rules(partition, opens_all, broker.clock.wall_ms());
     let checked = check(&broker.open_memory, &batch, partition, &rules).await;
-    let (valid, anew) = checked.map_err(|error| batch_failure(&error, partition.start_offset()))?;
-    let (records, memory) = match anew {
-        Some((anew, memory)) => (anew, Some(Arc::new(memory))),
-        None => (records, context.memory.clone()),
-    };
+    let refusal = |error| batch_failure(&error, partition.start_offset());
+    let (valid, mut anew) = checked.map_err(refusal)?;
     let schema_rules = partition.config().schema_validation;
     if let Some(rules) = schema_rules {
         // In a box, so that the requests of other topics need no space for it.
-        let checked = Box::pin(schema_validation::check(broker, context, rules, target.topic, &records)).await;
-        checked.map_err(registry_failure)?.map_err(|error| batch_failure(&error, partition.start_offset()))?;
+        let records = anew.as_ref().map_or(&records, |(anew, _)| anew);
+        let checked = Box::pin(schema_validation::check(broker, context, rules, target.topic, records)).await;
+        checked.map_err(registry_failure)?.map_err(refusal)?;
     }
     let guard = target.confirmed.guard(partition).map_err(|error| {
         let message = (error == ResponseError::InvalidTxnState)
@@ -410,25 +408,35 @@ async fn append_valid(
         }
         Some(Condition::Fenced) => return Err(fenced_after_repair()),
     }
-    if let Some(producer) = info.producer {
-        if guard.is_some() && context.api_version >= ADDING_VERSION {
-            check_first_sequence(partition, &producer)?;
-        }
-        if producer.is_transactional || context.connection.may_reuse_sequences() {
-            let stored = partition.log().with_same_sequence(&producer);
-            let stored = stored.map_err(|error| replica_failure(&error.into(), partition))?;
-            if !stored.is_empty() {
-                let judged = reused_offset(broker, context, partition, &records, &stored, target.deadline);
-                info.reuses_sequence_of = Box::pin(judged).await?;
-            }
+    if let Some(producer) = info.producer.filter(|_| guard.is_some() && context.api_version >= ADDING_VERSION) {
+        check_first_sequence(partition, &producer)?;
+    }
+
+    let compared = batches_to_compare(context, partition, &info)?;
+    if let Some(stored) = compared.as_deref().filter(|stored| !stored.is_empty()) {
+        // The comparison may wait for the memory that a converted batch holds.
+        let was_converted = anew.take().is_some();
+        let judged = reused_offset(broker, context, partition, &batch, stored, target.deadline);
+        info.reuses_sequence_of = Box::pin(judged).await?;
+        if was_converted {
+            (_, anew) = Box::pin(check(&broker.open_memory, &batch, partition, &rules)).await.map_err(refusal)?;
         }
     }
+
+    let (records, memory) = match anew {
+        Some((anew, memory)) => (anew, Some(Arc::new(memory))),
+        None => (records, context.memory.clone()),
+    };
     let (appended, wait) = partition
         .queue(records, &[info], AppendOrigin::Client, acks, -1, memory)
         .map_err(|error| replica_failure(&error, partition))?;
     if appended.duplicate_timestamp_ms.is_some() {
+        if let Some(compared) = &compared {
+            check_was_compared(partition, &header, compared, appended.base_offset)?;
+        }
         Box::pin(check_first_copy(broker, context, partition, &header, appended.base_offset)).await?;
     }
+
     let record_count = u64::try_from(valid.header.record_count).unwrap_or(0);
     partition.metrics().produced(record_count, size as u64);
     context.connection.activity.wrote(partition.topic(), record_count, size as u64);
@@ -466,19 +474,50 @@ fn check_first_sequence(partition: &Partition, batch: &ProducerBatch) -> Result<
     Err(replica_failure(&ReplicaError::Log(error), partition))
 }
 
+/// The stored batches with the same sequence numbers. `None` if these numbers alone prove a retry.
+fn batches_to_compare(
+    context: &RequestContext,
+    partition: &Partition,
+    info: &BatchInfo,
+) -> Result<Option<Vec<SameSequence>>, Failure> {
+    let producer = info.producer.filter(|one| one.is_transactional || context.connection.may_reuse_sequences());
+    let stored = producer.map(|producer| partition.log().with_same_sequence(&producer));
+    stored.transpose().map_err(|error| replica_failure(&error.into(), partition))
+}
+
+/// The log takes a batch for the retry of the one at `base_offset`. Another connection may have written that one just now.
+fn check_was_compared(
+    partition: &Partition,
+    header: &BatchHeader,
+    compared: &[SameSequence],
+    base_offset: i64,
+) -> Result<(), Failure> {
+    if compared.iter().any(|stored| stored.base_offset == base_offset) {
+        return Ok(());
+    }
+
+    let error = ProducerError::WroteMeanwhile { producer_id: header.producer_id };
+    Err(replica_failure(&ReplicaError::Log(error.into()), partition))
+}
+
 /// For a batch with the sequence numbers of `stored` ones. Returns the offset of the newest if it is no retry.
 async fn reused_offset(
     broker: &Broker,
     context: &RequestContext,
     partition: &Partition,
-    records: &[u8],
+    batch: &BatchView<'_>,
     stored: &[SameSequence],
     deadline: Instant,
 ) -> Result<Option<i64>, Failure> {
-    let batch = BatchView::parse(records).map_err(|error| batch_failure(&error, partition.start_offset()))?;
-    let may_reuse = context.connection.may_reuse_sequences();
-    let judge = Judge { partition, memory: &broker.search_memory, deadline, may_reuse };
-    let verdict = judge.judge(&batch, stored).await.map_err(|error| replica_failure(&error, partition))?;
+    let judge = Judge {
+        partition,
+        read_memory: &broker.search_memory,
+        open_memory: &broker.open_memory,
+        deadline,
+        may_reuse: context.connection.may_reuse_sequences(),
+        compares_headers: retries_with_same_headers(context),
+    };
+    let verdict = judge.judge(batch, stored).await.map_err(|error| replica_failure(&error, partition))?;
     let (error, base_offset, cause) = match verdict {
         Verdict::Retry => return Ok(None),
         Verdict::New { base_offset } => return Ok(Some(base_offset)),
