@@ -29,7 +29,7 @@ use crate::types::topic_name::GROUP_METADATA_TOPIC;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// A commit with an old leader epoch can make an offset outdated at any time. So many rounds search all offsets once.
+/// A commit with an old leader epoch can make an offset outdated at any time. So one of this many rounds searches all.
 const ROUNDS_PER_SEARCH: u64 = 12;
 
 /// A start waits no longer for groups that do not load, or cannot store their fence.
@@ -61,6 +61,16 @@ impl Answers {
             // It is offline, which must not keep the group from its other partitions.
             Err(ResponseError::KafkaStorageError) => {}
             Err(error) => self.failure = Some(format!("the leader of {} answers {error}", losses.id)),
+        }
+    }
+
+    /// Adds what the leaders of offline partitions have reported before. That tells nothing about several losses,
+    /// because a second unclean election can bring records back.
+    fn add_reports(&mut self, image: &MetadataImage, outdated: &[Outdated]) {
+        for &Outdated { losses, .. } in outdated.iter().filter(|one| one.losses.first == one.losses.last) {
+            if let Some(offset) = image.resumption_after(&losses.id, losses.first - 1) {
+                self.resumed_at.entry(losses).or_insert(offset);
+            }
         }
     }
 }
@@ -272,8 +282,16 @@ impl GroupCoordinator {
     }
 
     async fn ask_leaders(&self, outdated: &[Outdated]) -> Answers {
-        let Some(leaders) = &self.leaders else { return Answers::default() };
-        leaders.ask(&self.environment.topics().image, outdated).await
+        let image = Arc::clone(&self.environment.topics().image);
+        let mut answers = match &self.leaders {
+            Some(leaders) => leaders.ask(&image, outdated).await,
+            None => Answers::default(),
+        };
+        // After a failure, consumers wait for the leader. It also knows whether its log start has passed that offset.
+        if answers.failure.is_none() {
+            answers.add_reports(&image, outdated);
+        }
+        answers
     }
 
     /// Returns why some offset must not be used yet.
