@@ -3,6 +3,7 @@
 import contextlib
 import shutil
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from disks import store
@@ -13,6 +14,8 @@ from running_members import QUICK
 from share import TOPIC
 
 GROUP = "sink"
+# Transactions go on while only node 1 runs.
+ONE_REPLICA = {"transaction.state.log.replication.factor": 1, "transaction.state.log.min.isr": 1}
 
 
 def position(offset: int, epoch: int) -> list[TopicPartition]:
@@ -119,8 +122,24 @@ def check_that_only_new_records_count(node: Node, consumer: Consumer) -> None:
     eventually("the log names the commit", lambda: "commits records that the partition has lost" in node.log)
 
 
+def check_that_transactions_wait_for_the_leader(cluster: Cluster, leader: Node) -> None:
+    """The log went on at offset 5, and ends at 18."""
+    first = cluster.nodes[1]
+    offsets = {"valid": 18, "beyond": 20}
+    assert leader.stop() == 0
+    with ThreadPoolExecutor() as pool:
+        commits = [pool.submit(commit_in_transaction, first, group, offset) for group, offset in offsets.items()]
+        eventually("a commit waits or ends", lambda: "client must try again" in first.log or any(one.done() for one in commits))
+        cluster.restart(leader)
+        for one in commits:
+            one.result()
+
+    found = {group: committed(first, group) for group in offsets}
+    assert found == {"valid": 18, "beyond": 5}, found
+
+
 def test_a_commit_of_lost_records_does_not_count_after_an_unclean_election() -> None:
-    with Cluster(voters=1, outside=2, settings=QUICK) as cluster:
+    with Cluster(voters=1, outside=2, settings=QUICK | ONE_REPLICA) as cluster:
         first, leader, behind = cluster.nodes.values()
         prepare_groups(cluster, "2:3")
         assert behind.stop() == 0
@@ -134,6 +153,7 @@ def test_a_commit_of_lost_records_does_not_count_after_an_unclean_election() -> 
             eventually("the group goes back", lambda: committed(first, GROUP) == 5)
             write(first, TOPIC, "new", 3)
             check_that_only_new_records_count(first, consumer)
+        check_that_transactions_wait_for_the_leader(cluster, behind)
 
 
 def test_a_commit_of_lost_records_does_not_count_after_the_restore_of_a_single_node() -> None:

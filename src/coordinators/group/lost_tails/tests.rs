@@ -11,6 +11,7 @@ use crate::group::config::GroupConfig;
 use crate::group::consumer::partitions::Partitions;
 use crate::group::records::Fencing;
 use crate::group::requests::{CommitPartition, CommitRequest};
+use crate::group::shard::stale_commits::DoubtfulCommit;
 use crate::group::simulation::{GROUP, MemberSim, World, commit_request};
 use crate::group::stale_commits::Transaction;
 use crate::protocol::end_marker::EndMarker;
@@ -34,8 +35,13 @@ async fn member_at(offset: i64, version: i16) -> (World, JoinReply) {
 
 /// The leader answers that its log went on at offset 5.
 async fn correct(world: &World) -> Result<Option<String>, ResponseError> {
+    correct_to(world, 5).await
+}
+
+async fn correct_to(world: &World, offset: i64) -> Result<Option<String>, ResponseError> {
     let outdated = world.coordinator.read(world.partition(), |shard| shard.outdated_offsets(None)).await?;
-    let answers = Answers { resumed_at: outdated.iter().map(|one| (one.losses, 5)).collect(), ..Answers::default() };
+    let resumed_at = outdated.iter().map(|one| (one.losses, offset)).collect();
+    let answers = Answers { resumed_at, ..Answers::default() };
     world.coordinator.correct(world.partition(), outdated, answers).await
 }
 
@@ -119,12 +125,7 @@ async fn commit_with_epoch(world: &World, member: &JoinReply, offset: i64, leade
 #[tokio::test(start_paused = true)]
 async fn a_leader_epoch_shows_a_commit_of_lost_records_without_any_leader() {
     for (offset, leader_epoch, corrected) in [(10, 3, 5), (4, 3, 4), (10, 5, 10)] {
-        let mut world = World::new(GroupConfig::default()).await;
-        let member = world.stable_with_one(&mut MemberSim::new()).await;
-        world.topics(|topics| topics.lose_tail("topic"));
-        world.topics(|topics| topics.resume_at("topic", 5));
-        world.topics(|topics| topics.lose_leader("topic"));
-
+        let (mut world, member) = offline_after_loss().await;
         commit_with_epoch(&world, &member, offset, leader_epoch).await;
         world.fail_over().await;
         correct(&world).await.unwrap();
@@ -219,7 +220,7 @@ async fn a_commit_from_outside_must_be_within_the_log_if_the_group_has_an_offset
     let outsider = JoinReply::refused(UnknownMemberId, "");
     assert_eq!(commit_with_end(&world, &outsider, 10, Some(7)).await, 10);
     assert_eq!(commit_with_end(&world, &outsider, 20, Some(15)).await, 10);
-    assert_eq!(commit_with_end(&world, &outsider, 20, None).await, 20);
+    assert_eq!(commit_with_end(&world, &outsider, 20, Some(20)).await, 20);
     assert_eq!(commit_with_end(&world, &outsider, 30, Some(15)).await, 30, "it is beyond the end on purpose");
 }
 
@@ -239,34 +240,234 @@ async fn a_commit_that_may_be_of_lost_records_does_not_forget_earlier_losses() {
     assert_eq!(outdated[0].losses.first, 6);
 }
 
+/// What the leader of partition 0 answers.
+#[derive(Clone, Copy)]
+struct Leader {
+    end: Option<i64>,
+    resumed_at: Option<i64>,
+}
+
+impl Leader {
+    const AWAY: Self = Self { end: None, resumed_at: None };
+
+    fn at(end: i64) -> Self {
+        Self { end: Some(end), resumed_at: Some(5) }
+    }
+}
+
+/// A commit without a leader epoch, whose coordinator waits for the leader.
+struct Waiting {
+    request: CommitRequest,
+    transaction: Option<Transaction>,
+    doubtful: Vec<DoubtfulCommit>,
+}
+
+impl Waiting {
+    const PRODUCER: Producer = Producer { id: 7, epoch: 0 };
+
+    async fn outside(world: &World, offset: i64) -> Self {
+        Self::new(world, offset, None).await
+    }
+
+    async fn in_transaction(world: &World, offset: i64) -> Self {
+        let verified_at = Some(world.coordinator.environment.moments.now());
+        Self::new(world, offset, Some(Transaction { producer: Self::PRODUCER, verified_at })).await
+    }
+
+    async fn new(world: &World, offset: i64, transaction: Option<Transaction>) -> Self {
+        let mut request = commit_request(GROUP, "", -1, offset);
+        request.topics[0].partitions[0].leader_epoch = -1;
+
+        let asked = request.clone();
+        let choose = move |shard: &GroupShard| shard.doubtful_commits(&asked, transaction.is_some());
+        let doubtful = world.coordinator.read(world.partition(), choose).await.unwrap();
+        Self { request, transaction, doubtful }
+    }
+
+    /// Returns the group's offset after the end of the transaction, and after the next correction.
+    async fn finish(self, world: &World, leader: Leader) -> Result<i64, ResponseError> {
+        let answer = |offset: Option<i64>| offset.map(|offset| (("topic".into(), 0), offset)).into_iter().collect();
+        let ends = answer(leader.end);
+        let resumed_at = answer(leader.resumed_at);
+        let results =
+            world.coordinator.commit_within(self.request, self.transaction, self.doubtful, &ends, &resumed_at).await;
+
+        world.coordinator.end_transaction(world.partition(), commit_marker()).await.unwrap();
+        results?[0].partitions[0].1.map_or(Ok(()), Err)?;
+        correct(world).await.unwrap();
+        Ok(world.committed().await)
+    }
+}
+
+fn commit_marker() -> TransactionEnd {
+    let Producer { id, epoch } = Waiting::PRODUCER;
+    let marker = EndMarker { producer_id: id, producer_epoch: epoch, coordinator_epoch: 0, committed: true };
+    TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false }
+}
+
+async fn transact(world: &World, offset: i64, leader: Leader) -> Result<i64, ResponseError> {
+    Waiting::in_transaction(world, offset).await.finish(world, leader).await
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_transaction_commits_up_to_the_loss_and_needs_no_leader() {
-    let corrected_cases = [(3, true, Some(7), 5), (3, true, Some(10), 10), (3, true, None, 10)];
-    let early_cases = [(3, false, Some(7), 5), (9, false, Some(7), 5)];
-    for (before, is_corrected, log_end, stored) in corrected_cases.into_iter().chain(early_cases) {
+async fn a_transaction_commits_up_to_the_loss() {
+    for (before, is_corrected, log_end, stored) in
+        [(3, true, 7, 5), (3, true, 10, 10), (3, false, 7, 5), (9, false, 7, 5)]
+    {
         let (mut world, _) = member_at(before, NEW).await;
         world.topics(|topics| topics.lose_tail("topic"));
         if is_corrected {
             correct(&world).await.unwrap();
         }
-
-        let mut request = commit_request(GROUP, "", -1, 10);
-        request.topics[0].partitions[0].leader_epoch = -1;
-        let asked = request.clone();
-        let doubtful = world.coordinator.read(world.partition(), move |shard| shard.doubtful_commits(&asked, true));
-        let verified_at = Some(world.coordinator.environment.moments.now());
-        let transaction = Some(Transaction { producer: Producer { id: 7, epoch: 0 }, verified_at });
-        let ends = log_end.map(|end| (("topic".into(), 0), end)).into_iter().collect();
-        let resumed_at = [(("topic".into(), 0), 5)].into();
-        world
-            .coordinator
-            .commit_within(request, transaction, doubtful.await.unwrap(), &ends, &resumed_at)
-            .await
-            .unwrap();
-
-        let pending = world.coordinator.read(world.partition(), |shard| shard.all_pending_offsets()).await.unwrap();
-        assert_eq!(pending[0].2.offset, stored);
+        assert_eq!(transact(&world, 10, Leader::at(log_end)).await, Ok(stored));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_commits_up_to_the_second_loss_if_it_has_read_on_after_the_first() {
+    for (between, stored) in [(5, 5), (6, 8)] {
+        let (mut world, _) = member_at(3, NEW).await;
+        world.topics(|topics| topics.lose_tail("topic"));
+        correct(&world).await.unwrap();
+        assert_eq!(transact(&world, between, Leader::at(7)).await, Ok(between));
+
+        world.topics(|topics| topics.lose_tail_in("topic", 6));
+        correct_to(&world, 8).await.unwrap();
+        assert_eq!(transact(&world, 10, Leader::at(9)).await, Ok(stored));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_commit_within_the_log_counts_before_the_leader_has_reported_the_loss() {
+    for in_transaction in [true, false] {
+        let mut world = World::new(GroupConfig::default()).await;
+        world.topics(|topics| topics.lose_tail("topic"));
+
+        let commit = match in_transaction {
+            true => Waiting::in_transaction(&world, 8).await,
+            false => Waiting::outside(&world, 8).await,
+        };
+        assert_eq!(commit.finish(&world, Leader::at(8)).await, Ok(8));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_goes_back_after_a_loss_during_its_comparison() {
+    let mut world = World::new(GroupConfig::default()).await;
+    world.coordinator.commit_offsets(commit_request(GROUP, "", -1, 3)).await.unwrap();
+    world.topics(|topics| topics.lose_tail("topic"));
+    correct(&world).await.unwrap();
+
+    let commit = Waiting::outside(&world, 8).await;
+    world.topics(|topics| topics.lose_tail_in("topic", 6));
+    assert_eq!(commit.finish(&world, Leader::at(8)).await, Ok(5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_offset_with_a_new_leader_epoch_stays_if_it_comes_again_without_one() {
+    let mut world = World::new(GroupConfig::default()).await;
+    let member = world.stable_with_one(&mut MemberSim::new()).await;
+    world.topics(|topics| topics.lose_tail("topic"));
+    commit_with_epoch(&world, &member, 8, 5).await;
+
+    assert_eq!(transact(&world, 8, Leader::at(8)).await, Ok(8));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_tries_again_until_the_leader_answers() {
+    for (before, log_end, stored) in [(None, 8, 8), (None, 7, 5), (Some(3), 8, 8), (Some(3), 7, 5), (Some(10), 8, 8)] {
+        let mut world = World::new(GroupConfig::default()).await;
+        if let Some(offset) = before {
+            world.coordinator.commit_offsets(commit_request(GROUP, "", -1, offset)).await.unwrap();
+        }
+        world.topics(|topics| topics.lose_tail("topic"));
+        world.topics(|topics| topics.lose_leader("topic"));
+
+        assert_eq!(transact(&world, 8, Leader::AWAY).await, Err(CoordinatorLoadInProgress), "{before:?}");
+        assert_eq!(world.committed().await, before.unwrap_or(-1));
+        assert_eq!(transact(&world, 8, Leader::at(log_end)).await, Ok(stored));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_producer_that_may_not_commit_hears_that_while_the_leader_is_away() {
+    let mut world = World::new(GroupConfig::default()).await;
+    world.stable_with_one(&mut MemberSim::new()).await;
+    world.topics(|topics| topics.lose_tail("topic"));
+
+    let mut commit = Waiting::in_transaction(&world, 8).await;
+    commit.request.member_id = "stranger".into();
+    commit.request.generation = 1;
+    assert_eq!(commit.finish(&world, Leader::AWAY).await, Err(UnknownMemberId));
+}
+
+/// The log's end would skip new records, and the group's old offset would repeat some.
+#[tokio::test(start_paused = true)]
+async fn a_commit_of_lost_records_comes_again_if_the_leader_does_not_tell_where_it_went_on() {
+    for before in [None, Some(3), Some(9)] {
+        let mut world = World::new(GroupConfig::default()).await;
+        if let Some(offset) = before {
+            world.coordinator.commit_offsets(commit_request(GROUP, "", -1, offset)).await.unwrap();
+        }
+        world.topics(|topics| topics.lose_tail("topic"));
+        world.topics(|topics| topics.resume_at("topic", 5));
+
+        let leader = Leader { resumed_at: None, ..Leader::at(7) };
+        assert_eq!(transact(&world, 10, leader).await, Err(CoordinatorLoadInProgress), "{before:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_from_outside_waits_for_a_leader_unless_the_partition_is_offline() {
+    let mut world = World::new(GroupConfig::default()).await;
+    world.coordinator.commit_offsets(commit_request(GROUP, "", -1, 3)).await.unwrap();
+    world.topics(|topics| topics.lose_tail("topic"));
+    correct(&world).await.unwrap();
+
+    let commit = Waiting::outside(&world, 10).await;
+    assert_eq!(commit.finish(&world, Leader::AWAY).await, Err(CoordinatorLoadInProgress));
+    assert_eq!(world.committed().await, 3);
+
+    world.topics(|topics| topics.lose_leader("topic"));
+    assert_eq!(Waiting::outside(&world, 10).await.finish(&world, Leader::AWAY).await, Ok(10));
+}
+
+/// The leader has reported that it went on at offset 5, and is gone.
+async fn offline_after_loss() -> (World, JoinReply) {
+    let mut world = World::new(GroupConfig::default()).await;
+    let member = world.stable_with_one(&mut MemberSim::new()).await;
+    world.topics(|topics| topics.lose_tail("topic"));
+    world.topics(|topics| topics.resume_at("topic", 5));
+    world.topics(|topics| topics.lose_leader("topic"));
+    (world, member)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_needs_no_leader_to_correct_an_offset_for_one_reported_loss() {
+    for (has_second_loss, fetched) in [(false, 5), (true, 10)] {
+        let (mut world, member) = offline_after_loss().await;
+        commit_with_epoch(&world, &member, 10, 3).await;
+        if has_second_loss {
+            // That election may have brought the records back.
+            world.topics(|topics| topics.lose_tail_in("topic", 7));
+        }
+        assert_eq!(world.committed().await, fetched);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_search_finds_an_offset_that_a_later_commit_has_outdated() {
+    let mut world = World::new(GroupConfig::default()).await;
+    world.topics(|topics| topics.lose_tail("topic"));
+    world.topics(|topics| topics.resume_at("topic", 5));
+    tokio::spawn(Arc::clone(&world.coordinator).keep_correcting_offsets());
+    tokio::time::sleep(2 * INTERVAL).await;
+
+    // Its leader epoch is from before the loss. Nobody fetches the offset.
+    world.coordinator.commit_offsets(commit_request(GROUP, "", -1, 10)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(61)).await;
+    let offsets = world.coordinator.read(world.partition(), |shard| shard.all_offsets()).await.unwrap();
+    assert_eq!(offsets[0].1.offset, 5);
 }
 
 #[tokio::test(start_paused = true)]
@@ -339,11 +540,9 @@ async fn a_fetch_does_not_get_the_offset_of_a_transaction_that_ends_during_its_c
     world.topics(|topics| topics.lose_tail("topic"));
 
     // The shard gets the check, then the marker, and then the fetch itself.
-    let marker = EndMarker { producer_id: 7, producer_epoch: 0, coordinator_epoch: 0, committed: true };
-    let end = TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false };
     let (fetched, ended) = tokio::join!(
         world.coordinator.fetch_offsets(GROUP, FetchRequest::from_outside(None, true)),
-        world.coordinator.end_transaction(world.partition(), end),
+        world.coordinator.end_transaction(world.partition(), commit_marker()),
     );
     assert_eq!((fetched, ended), (Err(CoordinatorLoadInProgress), Ok(())));
 

@@ -31,7 +31,7 @@ pub(in crate::group) fn partition_id(image: &MetadataImage, key: &OffsetKey) -> 
 
 impl GroupShard {
     /// [`CommittedOffset::known_loss`] for a new commit. An offset that lacks a loss there is corrected as soon as the
-    /// partition's leader answers.
+    /// partition's leader answers. `compared_after`: the last loss before the commit was compared with the log, if it was.
     ///
     /// # Errors
     /// `CoordinatorLoadInProgress` if the commit may cover skipped records. Clients retry until the offset is checked.
@@ -41,6 +41,7 @@ impl GroupShard {
         key: &OffsetKey,
         offset: i64,
         true_epoch: Option<LeaderEpoch>,
+        compared_after: Option<LeaderEpoch>,
     ) -> Result<Option<LeaderEpoch>, ResponseError> {
         if !image.has_lost_tails() {
             return Ok(None);
@@ -48,15 +49,19 @@ impl GroupShard {
 
         let Some(id) = partition_id(image, key) else { return Ok(None) };
         let is_offline = image.partition(&id).is_none_or(|state| state.leader == NO_LEADER);
+        let last_loss = image.last_lost_tail(&id);
         let known_loss = match self.offsets.get(&key.group, &key.topic, key.partition) {
             // The consumer may have read nothing since the loss.
-            Some(before) if is_offline || before.value.offset == offset => before.value.known_loss,
+            Some(before) if before.value.offset == offset || (is_offline && compared_after.is_none()) => {
+                // The new commit may lack the leader epoch that has shown what the old one knows.
+                before.value.known_loss.max(before.value.checked_epoch().min(last_loss))
+            }
             Some(_) if self.needs_fencing(key, true) && self.outdated(image, key.clone()).is_some() => {
                 return Err(ResponseError::CoordinatorLoadInProgress);
             }
-            Some(_) => image.last_lost_tail(&id),
-            // New records that a leader has not reported yet come twice then, which is better than skipping any.
-            None => image.last_resumed_loss(&id),
+            Some(_) => compared_after.or(last_loss),
+            // A leader that has neither answered nor reported has hardly any new records.
+            None => compared_after.or_else(|| image.last_resumed_loss(&id)),
         };
 
         // Only the leader can tell for sure: a second unclean election can bring the records back.
@@ -109,7 +114,10 @@ impl GroupShard {
 
         let Some(before) = self.offsets.get(&key.group, &key.topic, key.partition) else { return true };
         let mut value = CommittedOffset { known_loss: Some(losses.last), ..before.value.clone() };
-        value.doubt = Some(Doubt::above(value.doubt.map_or(resumed_at, |earlier| earlier.above.min(resumed_at))));
+        // A transaction of lost records commits up to this limit. It is that of the earlier loss only if the group has
+        // read nothing since.
+        let earlier = value.doubt.filter(|earlier| earlier.passed_at_ms.is_none());
+        value.doubt = Some(Doubt::above(earlier.map_or(resumed_at, |earlier| earlier.above.min(resumed_at))));
         if value.offset > resumed_at {
             warn!(group = %key.group, topic = %key.topic, partition = key.partition, from = value.offset, to = resumed_at, "the partition has lost records that this group had read. Its offset goes back, so that it skips no new ones");
             if value.checked_epoch().is_some() {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
+use super::stale_commits::ComparedCommits;
 use super::{Followup, GroupEffects, GroupShard, ShardTimer};
 use crate::coordinator::records::Producer;
 use crate::group::classic::ClassicGroup;
@@ -39,6 +40,7 @@ impl GroupShard {
     pub fn commit_offsets(
         &mut self,
         request: &CommitRequest,
+        compared: &ComparedCommits,
         effects: &mut GroupEffects,
     ) -> Result<Vec<TopicResults>, ResponseError> {
         if self.may_be_fenced_member(request) {
@@ -60,7 +62,7 @@ impl GroupShard {
                 .iter()
                 .map(|topic| topic.partitions.iter().map(|partition| may_commit(topic, partition.index)).collect());
             let refused: Vec<Vec<Option<ResponseError>>> = refused.collect();
-            return Ok(self.store_offsets(request, None, &refused, effects));
+            return Ok(self.store_offsets(request, None, &refused, compared, effects));
         }
         if let Some(Group::Streams(group)) = self.groups.get(&request.group_id) {
             let right = group.commit_right(&request.member_id, request.generation, request.version)?;
@@ -70,7 +72,7 @@ impl GroupShard {
                 .iter()
                 .map(|topic| topic.partitions.iter().map(|partition| may_commit(topic, partition.index)).collect());
             let refused: Vec<Vec<Option<ResponseError>>> = refused.collect();
-            return Ok(self.store_offsets(request, None, &refused, effects));
+            return Ok(self.store_offsets(request, None, &refused, compared, effects));
         }
         let checked = self.with_classic(&request.group_id, effects, |group, calls| {
             group.commit_offsets(&request.member_id, request.instance_id.as_deref(), request.generation, calls)
@@ -87,7 +89,7 @@ impl GroupShard {
                 return Err(known_error);
             }
         }
-        Ok(self.store_offsets(request, None, &[], effects))
+        Ok(self.store_offsets(request, None, &[], compared, effects))
     }
 
     /// Stores offsets, in a producer's transaction or at once, except for partitions that are `refused`. The indexes are
@@ -97,6 +99,7 @@ impl GroupShard {
         request: &CommitRequest,
         transaction: Option<Producer>,
         refused: &[Vec<Option<ResponseError>>],
+        compared: &ComparedCommits,
         effects: &mut GroupEffects,
     ) -> Vec<TopicResults> {
         let now_ms = effects.now_ms;
@@ -135,7 +138,9 @@ impl GroupShard {
                     true => self.true_epoch(request, transaction.is_some(), &key, value.leader_epoch),
                     false => None,
                 };
-                value.known_loss = match self.known_loss(&topics.image, &key, value.offset, true_epoch) {
+                let compared_after = compared.get(&key).copied();
+                value.known_loss = match self.known_loss(&topics.image, &key, value.offset, true_epoch, compared_after)
+                {
                     Ok(known_loss) => known_loss,
                     Err(error) => {
                         partitions.push((partition.index, Some(error)));

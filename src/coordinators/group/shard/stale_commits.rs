@@ -1,5 +1,6 @@
 //! Chooses the commits that must be compared with their log's end (`../stale_commits.rs`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::lost_tails::partition_id;
@@ -16,6 +17,9 @@ use crate::types::{LeaderEpoch, TopicIdPartition};
 /// from another member. This is the default of `max.poll.interval.ms`.
 const DOUBT_AFTER_PASSING_MS: i64 = 300_000;
 
+/// The commits that were compared with their log, each with the last loss before that.
+pub type ComparedCommits = BTreeMap<OffsetKey, LeaderEpoch>;
+
 /// An offset in a commit that may be of records that were lost.
 pub(in crate::group) struct DoubtfulCommit {
     pub key: OffsetKey,
@@ -27,6 +31,8 @@ pub(in crate::group) struct DoubtfulCommit {
     pub safe_offset: Option<i64>,
     /// The first loss for which the group's offset is not corrected yet.
     pub missed_loss: Option<LeaderEpoch>,
+    pub last_loss: Option<LeaderEpoch>,
+    pub has_leader: bool,
     /// Its place among the request's topics, and among that topic's partitions.
     pub topic_place: usize,
     pub place: usize,
@@ -40,6 +46,15 @@ pub(in crate::group) fn first_loss_after(
 ) -> Option<LeaderEpoch> {
     let restore = restored_in(image, id).filter(|restored_in| *restored_in > leader_epoch);
     image.lost_tail_after(id, leader_epoch).into_iter().chain(restore).min()
+}
+
+fn is_offline(image: &MetadataImage, key: &OffsetKey) -> bool {
+    partition_id(image, key).and_then(|id| image.partition(&id)).is_some_and(|state| !state.has_leader())
+}
+
+/// Whether the metadata do not know yet where the log went on after its last loss.
+fn awaits_report(image: &MetadataImage, key: &OffsetKey) -> bool {
+    partition_id(image, key).is_some_and(|id| image.last_resumed_loss(&id) < image.last_lost_tail(&id))
 }
 
 impl GroupShard {
@@ -62,7 +77,7 @@ impl GroupShard {
                 let (group, topic) = (Arc::clone(&request.group_id), Arc::clone(&topic.name));
                 let key = OffsetKey { group, topic, partition: commit.index };
                 let CommitPartition { offset, leader_epoch, .. } = *commit;
-                if !self.is_doubtful(image, &key, offset) {
+                if !self.is_doubtful(image, &key, offset, in_transaction) {
                     continue;
                 }
 
@@ -72,12 +87,15 @@ impl GroupShard {
                     // Otherwise `known_loss` judges it, which needs no leader.
                     self.has_unnoted_loss(image, &key)
                 } else {
-                    // People copy a group's offsets to a cluster before its records are there.
-                    safe_offset.is_some() || request.generation >= 0 || in_transaction
+                    // People copy a group's offsets to a cluster before its records are there. But until the leader's
+                    // report, only a comparison keeps a first offset from going back.
+                    safe_offset.is_some() || request.generation >= 0 || in_transaction || awaits_report(image, &key)
                 };
                 if is_compared {
                     doubtful.push(DoubtfulCommit {
                         missed_loss: self.outdated(image, key.clone()).map(|outdated| outdated.losses.first),
+                        last_loss: partition_id(image, &key).and_then(|id| image.last_lost_tail(&id)),
+                        has_leader: !is_offline(image, &key),
                         key,
                         offset,
                         leader_epoch,
@@ -92,15 +110,14 @@ impl GroupShard {
         doubtful
     }
 
-    fn is_doubtful(&self, image: &MetadataImage, key: &OffsetKey, offset: i64) -> bool {
+    fn is_doubtful(&self, image: &MetadataImage, key: &OffsetKey, offset: i64, in_transaction: bool) -> bool {
         let Some(before) = self.offsets.get(&key.group, &key.topic, key.partition) else {
             return self.has_had_loss(image, key);
         };
         if self.is_outdated(image, key) {
-            // Without a leader, the new offset stays outdated and is corrected later. So it may go back.
-            let is_offline =
-                partition_id(image, key).and_then(|id| image.partition(&id)).is_some_and(|state| !state.has_leader());
-            let is_harmless = offset == before.value.offset || (is_offline && offset < before.value.offset);
+            // Without a leader, a lower offset stays outdated and is corrected later. Records can come twice then.
+            let may_go_back = is_offline(image, key) && !in_transaction;
+            let is_harmless = offset == before.value.offset || (may_go_back && offset < before.value.offset);
             // A member that needs a fence must wait for it.
             return !is_harmless && !self.needs_fencing(key, true);
         }

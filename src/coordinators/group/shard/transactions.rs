@@ -2,6 +2,7 @@
 
 use kafka_protocol::ResponseError;
 
+use super::stale_commits::ComparedCommits;
 use super::{Followup, GroupEffects, GroupShard};
 use crate::coordinator::log::TransactionEnd;
 use crate::coordinator::records::Producer;
@@ -22,6 +23,7 @@ impl GroupShard {
         producer: Producer,
         verified_at: Option<Moment>,
         request: &CommitRequest,
+        compared: &ComparedCommits,
         effects: &mut GroupEffects,
     ) -> Result<Vec<TopicResults>, ResponseError> {
         match verified_at {
@@ -35,7 +37,7 @@ impl GroupShard {
             }
             other => other,
         })?;
-        Ok(self.store_offsets(request, Some(producer), &[], effects))
+        Ok(self.store_offsets(request, Some(producer), &[], compared, effects))
     }
 
     /// A single partition that the client may not commit is an error for the whole request.
