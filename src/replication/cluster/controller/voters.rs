@@ -61,6 +61,7 @@ impl VoteKeeper {
                 self.streaks.clear();
             }
             if term.is_some()
+                && self.members.has_committed_in_term()
                 && let Err(error) = self.step().await
             {
                 tracing::debug!(%error, "the voters stay as they are for now");

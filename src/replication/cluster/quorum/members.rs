@@ -203,7 +203,7 @@ impl Members {
     }
 
     /// Until then openraft refuses to change the members, and logs an error.
-    fn has_committed_in_term(&self) -> bool {
+    pub fn has_committed_in_term(&self) -> bool {
         let metrics = self.raft.metrics();
         let now = metrics.borrow_watched();
         now.last_applied.is_some_and(|applied| applied.leader_id.term == now.current_term)

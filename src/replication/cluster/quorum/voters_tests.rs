@@ -1,14 +1,17 @@
 //! Nodes that join, get votes and lose them by themselves.
 
+use futures_util::FutureExt;
+use openraft::ServerState;
 use std::time::Duration;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use super::quorum_world::Quorum;
-use crate::cluster::Decision;
+use super::quorum_world::{PATIENCE, Quorum};
+use super::raft::WatchReceiver;
 use crate::cluster::metadata::balance::{BALANCE_ENABLE, BalanceChange, NodeMark};
 use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION};
 use crate::cluster::metadata::record::{ConfigResource, Record};
+use crate::cluster::{Decision, Part};
 use crate::protocol::join::{Join, JoinAnswer, Past};
 use crate::types::BrokerId;
 
@@ -133,4 +136,44 @@ async fn no_id_is_given_twice_also_by_the_next_leader() {
 
     mark(&quorum, 1, Some(NodeMark::Removed)).await;
     assert_eq!(id_at(&quorum, "node-1:1", 5).await, Some(6));
+}
+
+/// openraft refuses a change of members until the leader has committed an entry, and logs an error.
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_finishes_a_change_of_voters_without_an_error_in_the_log() {
+    let quorum = grown_to(3).await;
+    let leader = quorum.leader().await;
+    let Part::Voter(voter) = leader.part() else { panic!("it has no vote") };
+    let members = voter.members();
+    let _only_change = members.changing.lock().await;
+    assert!(members.replace_voters([members.member].into()).now_or_never().is_none());
+    sleep(Duration::from_secs(1)).await;
+    assert!(members.unfinished_change().is_some());
+    for node in [1, 2, 3] {
+        quorum.down(node).await;
+    }
+
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let errors = tracing_subscriber::fmt().with_max_level(tracing::Level::ERROR).with_writer(log.reopen().unwrap());
+    let _logging = tracing::subscriber::set_default(errors.finish());
+    quorum.noise(0, 20);
+    for node in [1, 2, 3] {
+        quorum.up_with_servers(node, &[1]).await;
+    }
+    let restarted = quorum.node(leader.node_id());
+    let Part::Voter(voter) = restarted.part() else { panic!("it has no vote") };
+    let raft = &voter.members().raft;
+    raft.wait(Some(PATIENCE)).state(ServerState::Leader, "it is elected").await.unwrap();
+
+    // So its first entry is not committed for a while.
+    quorum.isolate(leader.node_id());
+    sleep(Duration::from_secs(1)).await;
+    let now = raft.data_metrics().borrow_watched().clone();
+    assert!(now.last_applied < now.last_log, "too late for this test");
+    assert!(voter.members().unfinished_change().is_some());
+    quorum.heal();
+
+    assert_eq!(voters_after(&quorum, 3).await, [leader.node_id()]);
+    let logged = std::fs::read_to_string(log.path()).unwrap();
+    assert!(!logged.contains("openraft::raft::api"), "{logged}");
 }
