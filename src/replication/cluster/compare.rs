@@ -180,7 +180,7 @@ impl Comparison {
     }
 
     fn note(&self, outcome: Outcome) -> Outcome {
-        if outcome.floor != self.backup.last {
+        if !outcome.keeps_log {
             tracing::info!("another controller has newer metadata than this node's backup: this node copies them");
             return outcome;
         }
@@ -272,7 +272,8 @@ impl Comparison {
                     "a decision: node {id} leads a metadata quorum that has less than this backup, and in which this node has no vote. To go on with the backup, start node {id} with a backup of its own or an empty folder. To go on without it, start this node with an empty folder"
                 ));
             }
-            return Ok(Outcome { floor: leader.last, term: next_term, membership: None, has_leader: true });
+            let keeps_log = leader.last == own.last;
+            return Ok(Outcome { floor: leader.last, keeps_log, term: next_term, membership: None, has_leader: true });
         }
         // Of equal logs, this node's own is the last.
         let longest = all().filter(|answer| answer.is_voter()).max_by_key(|answer| answer.last);
@@ -287,7 +288,9 @@ impl Comparison {
         self.check_complete(&expected, answers, failures).map_err(warn)?;
         let Some(floor) = longest.and_then(|longest| longest.last) else {
             return match own.last {
-                None => Ok(Outcome { floor: None, term: next_term, membership: None, has_leader: false }),
+                None => {
+                    Ok(Outcome { floor: None, keeps_log: true, term: next_term, membership: None, has_leader: false })
+                }
                 Some(last) => self.replace_lost_voters(last, next_term, answers, failures),
             };
         };
@@ -308,7 +311,7 @@ impl Comparison {
         let may_have_forgotten = 2 * voters.keys().filter(has_kept_log).count() < voters.len();
         let term = next_term.max(floor.leader_id.term + if may_have_forgotten { RESTORE_TERM_JUMP } else { TERM_JUMP });
         let membership = are_too_few.then(|| Membership::from(present));
-        Ok(Outcome { floor: Some(floor), term, membership, has_leader: false })
+        Ok(Outcome { floor: Some(floor), keeps_log: own.last == Some(floor), term, membership, has_leader: false })
     }
 
     /// This node had no vote, and no voter has a log. The observer with the longest one becomes the only voter.
@@ -349,7 +352,7 @@ impl Comparison {
         let membership = Membership::new(vec![[own.member].into()], nodes).map_err(|error| error.to_string())?;
 
         let term = next_term.max(last.leader_id.term + RESTORE_TERM_JUMP);
-        Ok(Outcome { floor: Some(last), term, membership: Some(membership), has_leader: false })
+        Ok(Outcome { floor: Some(last), keeps_log: true, term, membership: Some(membership), has_leader: false })
     }
 
     fn check_complete(

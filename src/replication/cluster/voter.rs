@@ -2,6 +2,7 @@
 
 mod broker_requests;
 mod confirmation;
+mod later_voters;
 
 use bytes::Bytes;
 use openraft::errors::{InitializeError, RaftError};
@@ -26,6 +27,7 @@ use super::decide::Decision;
 use super::decide::features::before_elr;
 use super::metadata::change::ELR_VERSION;
 use super::metadata::image::MetadataImage;
+use super::metadata::lineage::Lineage;
 use super::metadata::publish::Publisher;
 use super::metadata::record::Record;
 use super::quorum::broker_messages::BrokerRequest;
@@ -33,7 +35,7 @@ use super::quorum::catch_up::{self, CatchUp};
 use super::quorum::contacts::{Contacts, Speaker};
 use super::quorum::elect::{ElectionTiming, Elector, LeaderWatch};
 use super::quorum::elsewhere::Elsewhere;
-use super::quorum::feed::{Feed, ImageBytes, News, PULL_WAIT, Pulled};
+use super::quorum::feed::{Feed, ImageBytes, News, PULL_WAIT, Pulled, WITHOUT_WAIT};
 use super::quorum::form::{Formation, Founder, was_second};
 use super::quorum::majority::Majority;
 use super::quorum::members::Members;
@@ -165,10 +167,11 @@ impl Voter {
         let heartbeat_ms = if is_alone { HEARTBEAT_ALONE_MS } else { HEARTBEAT_MS };
         let config = config(&cluster_id, heartbeat_ms, timing.snapshot_entries).map_err(|error| failed(&error))?;
         let machine = machine.map_err(|error| failed(&error))?;
+        let voters_since = machine.voters_since();
         let raft =
             Raft::new(member, config, network.clone(), log.clone(), machine).await.map_err(|error| failed(&error))?;
         let is_begun = raft.is_initialized().await.map_err(|error| failed(&error))?;
-        network.contacts.witness.begin(member, &raft, &*store)?;
+        network.contacts.witness.begin(member, &raft, voters_since, &*store)?;
         let commit_latency_ms = Arc::new(Sampled::default());
         let (sender, queue) = mpsc::unbounded_channel();
         let majority = Majority { network: network.clone(), raft: raft.clone() };
@@ -320,7 +323,9 @@ impl Voter {
             .await
             .map_err(|error| ClusterError::Start(error.to_string()))?;
         // Deciding anything brings the image up to date and writes a new cluster's first records.
-        self.propose(|_| Decision::unchanged(())).await.map(drop)
+        let decided = self.propose(|_| Decision::unchanged(())).await.map(drop);
+        // Then `refused` says why this node stops.
+        if self.contacts().witness.has_missed_growth() { Ok(()) } else { decided }
     }
 
     pub async fn propose<T: Send + 'static>(
@@ -495,7 +500,7 @@ impl Voter {
         if let Some(witness) = witness {
             witness.hear(self.node_id(), testimony);
         }
-        let answer = self.respond(message, reads, connection).await;
+        let answer = self.respond(message, &lineage, reads, connection).await;
         (answer, witness.map(|witness| witness.testify(self.node_id(), from)).unwrap_or_default())
     }
 
@@ -530,7 +535,7 @@ impl Voter {
     }
 
     /// `reads` is the highest format version that the sender reads.
-    async fn respond(&self, message: Message, reads: u8, connection: u64) -> Response {
+    async fn respond(&self, message: Message, lineage: &Lineage, reads: u8, connection: u64) -> Response {
         let knows_this_node = message.seeks_node_of(self.network.member);
         let Message { cluster_id, from, to, request } = message;
         let Network { member, cluster_id: own, contacts, .. } = &self.network;
@@ -543,6 +548,7 @@ impl Voter {
         if to.is_some_and(|to| to != *member) {
             return Response::Refused(Refusal::OtherMember { member: *member });
         }
+        self.notice_later_leader(from, &request).await;
         let watch = &self.proposals.watch;
         if request.is_of_raft() && self.members.is_stranger(from) && !watch.is_below_floor() {
             if watch.floor().is_some() {
@@ -551,7 +557,7 @@ impl Voter {
             }
             return Response::Refused(Refusal::OtherMember { member: *member });
         }
-        if request.is_of_raft() && watch.has_forgotten() {
+        if (request.is_of_raft() && watch.has_forgotten()) || self.withholds_vote(&request).await {
             return Response::Refused(Refusal::OtherMember { member: *member });
         }
         match request {
@@ -559,7 +565,9 @@ impl Voter {
                 self.formation.send_replace(Formation::Refused(super::forks::left_behind()));
                 Response::Refused(Refusal::OtherMember { member: *member })
             }
-            Request::InstallSnapshot(request) if restored::hides_restore(&self.raft, &request.snapshot) => {
+            Request::InstallSnapshot(chunk)
+                if restored::hides_restore(&self.raft, &chunk.snapshot, lineage.continues(&self.image())) =>
+            {
                 self.formation.send_replace(Formation::Refused(restored::MISSED_RESTORE.to_owned()));
                 Response::Refused(Refusal::OtherMember { member: *member })
             }
@@ -632,7 +640,9 @@ impl Voter {
 
     async fn pulled(&self, after: i64, reads: u8) -> Pulled {
         // Without news there is still something to tell: who leads.
-        let _ = timeout(PULL_WAIT, self.publisher.wait_applied(after.saturating_add(1))).await;
+        if after != WITHOUT_WAIT {
+            let _ = timeout(PULL_WAIT, self.publisher.wait_applied(after + 1)).await;
+        }
         let image = self.publisher.image();
         let news = if image.offset() <= after {
             News::Commands(Vec::new())

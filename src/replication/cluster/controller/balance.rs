@@ -168,7 +168,9 @@ impl Balancer {
                     awaited.extend(silent);
                 }
             }
-            if longest.is_some_and(|longest| wait.since.elapsed() >= longest) {
+            // The limit gives up the records of absent replicas only.
+            let is_over = longest.is_some_and(|longest| wait.since.elapsed() >= longest);
+            if is_over && !ends.awaits_mending(image, &partition.id) {
                 given_up.extend(ends.silent(image, &partition.id));
                 overdue.insert(partition);
             }

@@ -281,6 +281,10 @@ impl Proposer {
         {
             return Err(not_leader(None));
         }
+        // It needs nobody to commit, but its next start would drop the change.
+        if self.majority.network.contacts.witness.has_missed_growth() {
+            return Err(not_leader(None));
+        }
         if self.caught_up_in == Some(term) {
             return Ok(());
         }

@@ -344,6 +344,18 @@ impl LogEnds {
         is_contested || is_surpassed || !self.silent(image, id).is_empty()
     }
 
+    /// Whether an active replica goes further than the best one, and must be mended before it can lead.
+    pub fn awaits_mending(&self, image: &MetadataImage, id: &TopicIdPartition) -> bool {
+        #[cfg(any(test, feature = "testing"))]
+        if crate::sim::old_bugs::OldBug::OverdueBesideLongerLog.is_back() {
+            return false;
+        }
+        let Some(state) = image.partition(id).filter(|_| image.elects_only_with_proof()) else { return false };
+
+        let best_last = self.best(image, id, state).and_then(|broker| self.of(image, id, state, broker)?.last);
+        self.told(image, id, state).iter().any(|end| end.gap.is_some() && end.last > best_last)
+    }
+
     /// Whether the best replica has everything that was acknowledged, as far as any disk still has it, although the metadata do not say who was in sync.
     pub fn are_complete(
         &self,

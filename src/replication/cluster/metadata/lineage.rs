@@ -178,6 +178,13 @@ impl Lineage {
         let told = self.writers.iter().find(|writer| writer.first_offset <= common_offset);
         told.zip(image.member_notes().writers.at(common_offset)).is_some_and(|(told, own)| own.contradicts(*told))
     }
+
+    /// Whether it is sure to have all that `image` has. False if the writers do not tell.
+    pub fn continues(&self, image: &MetadataImage) -> bool {
+        let told = self.writers.iter().find(|writer| writer.first_offset <= image.offset());
+        let own = image.member_notes().writers.newest();
+        self.offset >= image.offset() && told.zip(own).is_some_and(|(told, own)| !own.contradicts(*told))
+    }
 }
 
 /// The last record of a command, unless the last signature still holds. `image` has the other records of that command.

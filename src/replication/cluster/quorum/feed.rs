@@ -13,6 +13,9 @@ use crate::types::BrokerId;
 /// How long a broker that pulls is kept waiting when there is nothing new.
 pub(crate) const PULL_WAIT: Duration = Duration::from_millis(500);
 
+/// A pull after this offset only asks who leads and who the voters are. Only nodes of 0.2.0 wait before they answer.
+pub(crate) const WITHOUT_WAIT: i64 = i64::MAX;
+
 /// Commands are kept up to this weight; who is further behind gets the image.
 const KEPT_WEIGHT: usize = 50_000;
 

@@ -346,7 +346,7 @@ impl Founder {
         let leader = self.elsewhere.seen().leader?;
         let why = format!(
             "this node has begun a second metadata quorum: node {leader} leads another one of the same cluster, in which this node was before its folder was emptied or put back from a backup. \
-             What was written here since then is only in this node's folder. Keep a copy of it if you need that, then start this node with an empty folder, and with the addresses of all controllers in controller.quorum.bootstrap.servers. \
+             What was written here since then is only in this node's folder, and so are partitions without another replica. Keep a copy of it: `ottla store salvage` reads its records/. Then start this node with an empty folder, and with the addresses of all controllers in controller.quorum.bootstrap.servers. \
              If instead the other quorum is given up, stop its nodes, and start this one again"
         );
         self.remember(&why);

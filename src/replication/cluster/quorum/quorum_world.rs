@@ -204,6 +204,8 @@ pub struct Quorum {
     pub restores_without: BTreeSet<BrokerId>,
     /// For the nodes that start from now on.
     pub has_unproven_disks: bool,
+    /// See [`Founding::may_have_grown`]. For [`Self::up_with_servers`].
+    pub may_have_grown: bool,
     /// For all starts, instead of a random one.
     pub incarnation_id: Option<Uuid>,
     pub wires: Arc<Wires>,
@@ -237,6 +239,7 @@ impl Quorum {
             own_clocks: BTreeMap::new(),
             restores_without: BTreeSet::new(),
             has_unproven_disks: false,
+            may_have_grown: false,
             incarnation_id: None,
             wires: Arc::new(wires),
             directories: Mutex::new(directories),
@@ -267,7 +270,8 @@ impl Quorum {
     pub async fn up_with_servers(&self, node: BrokerId, servers: &[BrokerId]) {
         let (directory_id, store) = self.directories.lock()[&node].clone();
         let servers = (2..).map(|number: BrokerId| -number).zip(self.addresses(servers).into_values());
-        self.start_node(node, directory_id, servers.collect(), Founding::default(), Some(store)).await;
+        let founding = Founding { may_have_grown: self.may_have_grown, ..Founding::default() };
+        self.start_node(node, directory_id, servers.collect(), founding, Some(store)).await;
     }
 
     /// Starts a node whose configuration names no other one, and no voters.

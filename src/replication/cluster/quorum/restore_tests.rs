@@ -1,5 +1,7 @@
 //! Any set of voters comes back from backups. `OTTLA_RESTORE_SEED=7` repeats a random run.
 
+mod only_voter;
+
 use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

@@ -144,6 +144,8 @@ impl Backup {
 pub(crate) struct Outcome {
     /// `None` if nobody has a log.
     pub floor: Option<LogId>,
+    /// Whether the floor is the end of this voter's log. The id alone does not say so after [`mark_missed_growth`].
+    pub keeps_log: bool,
     /// Higher than every term that anybody has told.
     pub term: u64,
     /// The members from now on, if too few of the voters in the log are left to elect a leader.
@@ -159,16 +161,16 @@ pub(crate) fn conclude(
     backup: &Backup,
     outcome: Outcome,
 ) -> Result<(), ClusterError> {
-    let Outcome { floor, mut term, membership, has_leader } = outcome;
+    let Outcome { floor, keeps_log, mut term, membership, has_leader } = outcome;
     let mut writes = Vec::new();
-    if backup.last != floor {
+    if !keeps_log {
         writes.extend([QuorumWrite::Clear, QuorumWrite::Slot(QuorumSlot::Member, encode(&member).map_err(failed)?)]);
         let birth = store.slot(QuorumSlot::Birth).map_err(failed)?;
         writes.extend(birth.map(|birth| QuorumWrite::Slot(QuorumSlot::Birth, birth)));
     } else if !has_leader && backup.image.owner().confirmed.is_some() {
         writes.push(QuorumWrite::Slot(QuorumSlot::ResumedAt, encode(&backup.image.offset()).map_err(failed)?));
     }
-    let goes_on_from_backup = floor.is_some() && backup.last == floor && !has_leader;
+    let goes_on_from_backup = floor.is_some() && keeps_log && !has_leader;
     if goes_on_from_backup {
         writes.push(QuorumWrite::Slot(QuorumSlot::ForgottenAfter, encode(&backup.image.offset()).map_err(failed)?));
     }
@@ -234,12 +236,15 @@ pub(crate) fn replaces_applied(raft: &Raft, request: &AppendEntriesRequest<Quoru
 
 /// Whether the quorum went on from backups between this node's last applied entry and the snapshot, as the jump of the
 /// term shows. A snapshot cannot be compared with the log, and the topics that it lacks would count as deleted.
-pub(crate) fn hides_restore(raft: &Raft, snapshot: &SnapshotDescription) -> bool {
+/// `continues_own`: the lineage shows that the leader has all metadata of this node.
+pub(crate) fn hides_restore(raft: &Raft, snapshot: &SnapshotDescription, continues_own: bool) -> bool {
     let applied = raft.data_metrics().borrow_watched().last_applied;
     let Some((applied, last)) = applied.zip(snapshot.last_log_id) else { return false };
 
-    // The jump begins at the term of the backup, and this node has seen later ones. So many starts of the leader look the same.
-    last.leader_id.term.saturating_sub(applied.leader_id.term) >= TERM_JUMP / 2
+    // Many starts of an only voter look like the small jump.
+    let jump = if continues_own { RESTORE_TERM_JUMP } else { TERM_JUMP };
+    // The jump begins at the term of the backup, and this node has seen later ones.
+    last.leader_id.term.saturating_sub(applied.leader_id.term) >= jump / 2
 }
 
 pub(crate) const MISSED_RESTORE: &str = "the other controllers seem to have been restored from backups without this \

@@ -4,7 +4,6 @@
 //! takes no part in Raft until the others have a leader without it, or all have answered. Then it gets a floor and a
 //! new term.
 
-use openraft::LogIdOptionExt;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,7 +36,8 @@ const TELL_EVERY: Duration = Duration::from_secs(30);
 const NO_NEWS: i64 = i64::MAX - 1;
 
 const FROM_TIME_ALONE: &str = "this node's disk went back to the time before other controllers joined, for example to \
-    a snapshot. Start it again: it then gets the metadata from them, as a backup does";
+    a snapshot. Start it again: it then replaces its metadata with theirs, as a backup does. It keeps the records of \
+    topics that they do not know";
 
 fn failed(error: impl std::fmt::Display) -> ClusterError {
     ClusterError::Start(error.to_string())
@@ -100,7 +100,6 @@ impl Rollback {
         );
         let counts_from = Instant::now() + SETTLING;
         let mut tell_at = counts_from;
-        let mut answers = BTreeMap::new();
         let mut addresses = self.members();
         if addresses.is_empty() {
             // It has lost its whole log.
@@ -108,7 +107,7 @@ impl Rollback {
         }
 
         while let Some(forgotten) = self.network.contacts.witness.forgotten() {
-            if self.has_missed_growth(&answers) {
+            if self.has_missed_growth().await {
                 may_block(|| restored::mark_missed_growth(&*self.store))?;
                 return Err(failed(FROM_TIME_ALONE));
             }
@@ -117,9 +116,10 @@ impl Rollback {
                 continue;
             }
 
-            answers = self.ask_all(&addresses).await;
+            let answers = self.ask_all(&addresses).await;
+            self.note_other_voters(&answers);
             addresses.extend(answers.values().flat_map(|answer| answer.voters.clone()));
-            if self.has_missed_growth(&answers) {
+            if self.has_missed_growth().await {
                 continue;
             }
             let term = answers.values().map(|answer| answer.term).fold(forgotten.vote.term, u64::max);
@@ -147,17 +147,23 @@ impl Rollback {
 
     /// Whether it takes itself for the only voter, although a controller that it does not know remembers it, or another one
     /// has a vote. Then it has elected itself and written entries, so it cannot simply follow their leader.
-    fn has_missed_growth(&self, answers: &BTreeMap<BrokerId, Answer>) -> bool {
+    async fn has_missed_growth(&self) -> bool {
         let own = self.network.member;
-        let config = self.watch.raft.server_metrics().borrow_watched().membership_config.clone();
+        // Raft's metrics may not show yet that this node has just given a vote to another one.
+        let config = self.watch.raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
+        let Ok(config) = config else { return false };
         let is_stranger = |other: MemberId| config.membership().get_node(&other).is_none();
-        // One with a shorter log may not know yet that it has lost its vote.
-        let is_later_voter = |(node, answer): (&BrokerId, &Answer)| {
-            *node != own.node_id && answer.voters.contains_key(node) && answer.last.index() > config.log_id().index()
-        };
 
-        let reminded_by = self.network.contacts.witness.reminded_by();
-        config.voter_ids().eq([own]) && (reminded_by.is_some_and(is_stranger) || answers.iter().any(is_later_voter))
+        let witness = &self.network.contacts.witness;
+        config.voter_ids().eq([own]) && (witness.has_missed_growth() || witness.reminded_by().is_some_and(is_stranger))
+    }
+
+    fn note_other_voters(&self, answers: &BTreeMap<BrokerId, Answer>) {
+        let own_id = self.network.member.node_id;
+        let names_others = |answer: &&Answer| answer.voters.keys().any(|voter| *voter != own_id);
+        for last in answers.values().filter(names_others).filter_map(|answer| answer.last) {
+            self.network.contacts.witness.hear_of_other_voters(last);
+        }
     }
 
     /// Also those without a vote, which may have one by now.

@@ -80,6 +80,8 @@ pub enum QuorumSlot {
     ComparedIn = 12,
     /// Not empty while the member knows that other voters have joined after the end of its log, and has not compared itself.
     MissedGrowth = 13,
+    /// Since which entry the snapshot's voters are the same. 0.2.0 writes snapshots without it.
+    VotersSince = 14,
 }
 
 /// One change. The changes of a [`QuorumStorage::write`] take effect together, in order.

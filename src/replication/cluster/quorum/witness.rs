@@ -10,9 +10,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::raft::log_store::LogStore;
+use super::raft::snapshot::VotersSince;
 use super::raft::{LeaderId, LogId, MemberId, QuorumTypes, Raft, RaftMetrics, WatchReceiver};
 use super::restored::TERM_JUMP;
 use super::storage::{QuorumSlot, QuorumStorage};
@@ -53,6 +54,7 @@ struct Testimony {
 struct OwnVoter {
     member: MemberId,
     metrics: WatchReceiverOf<QuorumTypes, RaftMetrics>,
+    voters_since: watch::Receiver<VotersSince>,
     /// With the end of the log, which a leader may still truncate. So nobody is told of it.
     at_start: Promise,
     appended: Option<Promise>,
@@ -75,8 +77,10 @@ impl OwnVoter {
     /// therefore has every entry that it has promised since it is alone.
     fn lacks_as_only_voter(&self, promise: &Promise) -> bool {
         let Some(promised) = promise.log_id.filter(|_| self.is_only_voter()) else { return false };
+        let alone_since = self.alone_since();
         let now = self.metrics.borrow_watched();
-        let was_made_since = now.membership_config.log_id().is_some_and(|since| promise.vote >= since.leader_id);
+        let since = alone_since.or(*now.membership_config.log_id());
+        let was_made_since = since.is_some_and(|since| promise.vote >= since.leader_id);
         let is_purged = Some(promised.index) < now.purged.index();
 
         was_made_since
@@ -87,6 +91,19 @@ impl OwnVoter {
 
     fn is_only_voter(&self) -> bool {
         self.metrics.borrow_watched().membership_config.voter_ids().eq([self.member])
+    }
+
+    fn alone_since(&self) -> Option<LogId> {
+        let applied = *self.voters_since.borrow();
+        let now = self.metrics.borrow_watched();
+        let is_applied = applied.membership == *now.membership_config.log_id();
+        applied.entry.filter(|_| is_applied && now.membership_config.voter_ids().eq([self.member]))
+    }
+
+    /// Whether a person has restored the metadata of one side without the other, as a jump of the term shows.
+    /// Then nobody has forgotten anything unasked.
+    fn is_parted_by_restore(&self, other: LogId) -> bool {
+        other.leader_id.term.abs_diff(self.promise().vote.term) >= TERM_JUMP / 2
     }
 }
 
@@ -99,9 +116,17 @@ struct State {
     generations: BTreeMap<BrokerId, Option<u64>>,
     /// The last controller that knew a promise which this node lacks.
     reminded_by: Option<MemberId>,
+    /// How far a log goes in which other nodes have a vote, although this one takes itself for the only voter.
+    with_other_voters: Option<LogId>,
 }
 
 impl State {
+    /// A shorter log may be from before the others have lost their votes.
+    fn has_missed_growth(&self) -> bool {
+        let since = self.own.as_ref().and_then(OwnVoter::alone_since);
+        since.is_some() && self.with_other_voters >= since
+    }
+
     /// Returns whether that was new.
     fn raise(&mut self, node: BrokerId, told: Position) -> bool {
         let known = self.furthest.entry(node).or_default();
@@ -127,7 +152,13 @@ pub struct Witness {
 
 impl Witness {
     /// This node's Raft has started, and has published its first metrics.
-    pub fn begin(&self, member: MemberId, raft: &Raft, store: &dyn QuorumStorage) -> Result<(), ClusterError> {
+    pub fn begin(
+        &self,
+        member: MemberId,
+        raft: &Raft,
+        voters_since: watch::Receiver<VotersSince>,
+        store: &dyn QuorumStorage,
+    ) -> Result<(), ClusterError> {
         let failed = |error: &dyn std::fmt::Display| ClusterError::Start(error.to_string());
         let stored: BTreeMap<BrokerId, Position> = match store.slot(QuorumSlot::Witnessed) {
             Ok(Some(bytes)) => decode("the positions of other nodes", &bytes).map_err(|error| failed(&error))?,
@@ -142,7 +173,8 @@ impl Witness {
         let at_start = Promise { vote, log_id: raft.data_metrics().borrow_watched().last_log };
 
         let mut state = self.state.lock();
-        state.own = Some(OwnVoter { member, metrics: raft.metrics(), at_start, appended: None, compared_in });
+        state.own =
+            Some(OwnVoter { member, metrics: raft.metrics(), voters_since, at_start, appended: None, compared_in });
         for (node, position) in stored {
             state.raise(node, position);
         }
@@ -201,9 +233,7 @@ impl Witness {
     pub fn hear_of_entry(&self, log_id: LogId) {
         let promise = Promise { vote: log_id.leader_id, log_id: Some(log_id) };
         let mut state = self.state.lock();
-        // A jump of the term shows that a person has restored the quorum without this node, which has forgotten nothing.
-        let is_after_restore = |own: &OwnVoter| log_id.leader_id.term >= own.promise().vote.term + TERM_JUMP / 2;
-        let lacks = |own: &&OwnVoter| own.lacks_as_only_voter(&promise) && !is_after_restore(own);
+        let lacks = |own: &&OwnVoter| own.lacks_as_only_voter(&promise) && !own.is_parted_by_restore(log_id);
         let Some(member) = state.own.as_ref().filter(lacks).map(|own| own.member) else {
             return;
         };
@@ -211,6 +241,32 @@ impl Witness {
         state.raise(member.node_id, Position { voter: Some((member, promise)), generation: None });
         self.changed.notify_one();
         self.reminded.notify_one();
+    }
+
+    /// The log of another member goes up to this entry, and has other voters than this node. Unlike an entry, that
+    /// can be judged after a purge, and if both histories have used the same term.
+    pub fn hear_of_other_voters(&self, last: LogId) {
+        let has_forgotten = self.forgotten().is_some();
+        let mut state = self.state.lock();
+        let Some(own) = state.own.as_ref().filter(|own| own.is_only_voter()) else { return };
+        if !has_forgotten && own.is_parted_by_restore(last) {
+            return;
+        }
+
+        state.with_other_voters = state.with_other_voters.max(Some(last));
+        if state.has_missed_growth() {
+            self.reminded.notify_one();
+        }
+    }
+
+    /// Whether this node went back to a time when it was the only voter, and others have got a vote since.
+    pub fn has_missed_growth(&self) -> bool {
+        self.state.lock().has_missed_growth()
+    }
+
+    /// The entry that has made this node the only voter. `None` if it is not, or has not applied its members yet.
+    pub fn alone_since(&self) -> Option<LogId> {
+        self.state.lock().own.as_ref()?.alone_since()
     }
 
     /// This voter is about to confirm entries to a leader.
@@ -231,6 +287,10 @@ impl Witness {
     pub fn forgotten(&self) -> Option<Promise> {
         let state = self.state.lock();
         let own = state.own.as_ref()?;
+        if state.has_missed_growth() {
+            return Some(own.promise());
+        }
+
         let told = state.furthest.get(&own.member.node_id)?.voter?;
         own.lacks(&told).then_some(told.1)
     }

@@ -14,12 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-use super::message::{self, Message, Refusal, Request, Response, Standing};
+use super::message::{self, Message, Refusal, Request, Response};
 use super::rpc::Candidacy;
 use super::{MemberId, QuorumTypes, Snapshot, Vote, transfer};
 use crate::cluster::quorum::addresses::Addresses;
 use crate::cluster::quorum::broker_messages::BrokerAnswer;
 use crate::cluster::quorum::contacts::Contacts;
+use crate::cluster::quorum::feed::WITHOUT_WAIT;
 use crate::cluster::quorum::quorum_id::{self, OwnQuorum};
 use crate::cluster::quorum::witness;
 use crate::types::BrokerId;
@@ -45,6 +46,17 @@ pub enum TransportError {
     Refused { node: BrokerId, address: String, refusal: Refusal },
     #[error("node {node} at {address} answered what was not asked: {what}")]
     WrongAnswer { node: BrokerId, address: String, what: String },
+}
+
+impl TransportError {
+    /// Whether the node at that address is not the member of this quorum that was meant.
+    fn is_of_stranger(&self) -> bool {
+        matches!(
+            self,
+            Self::OtherQuorum { .. }
+                | Self::Refused { refusal: Refusal::OtherMember { .. } | Refusal::OtherCluster { .. }, .. }
+        )
+    }
 }
 
 pub type TransportFuture<'a> = Pin<Box<dyn Future<Output = Result<Bytes, TransportError>> + Send + 'a>>;
@@ -261,7 +273,12 @@ impl Peer {
     /// only voter is elected without hearing anybody, so it first asks for the member's log ([`witness`]).
     async fn lead(&mut self, request: Request) -> Result<Response, CallError> {
         if !self.is_compared && self.network.contacts.witness.is_only_voter() {
-            self.compare_logs().await?;
+            match self.compare_logs().await {
+                Ok(()) => self.is_compared = true,
+                // That node refuses the entries too. But they tell it that another quorum has a leader (`elsewhere.rs`).
+                Err(error) if error.is_of_stranger() && matches!(request, Request::Append(_)) => {}
+                Err(error) => return Err(Unreachable::new(&error)),
+            }
         }
         if self.network.contacts.witness.forgotten().is_some() {
             return Err(Unreachable::from_string("this node went back in time"));
@@ -269,20 +286,34 @@ impl Peer {
         self.call(request).await
     }
 
-    async fn compare_logs(&mut self) -> Result<(), CallError> {
-        match self.network.ask(self.member.node_id, &self.address, Some(self.member), Request::Canvass).await {
-            Ok(Response::Canvass(Standing { last_log_id, .. })) => {
-                if let Some(last) = last_log_id {
-                    self.network.contacts.witness.hear_of_entry(last);
-                }
-                self.is_compared = true;
-                Ok(())
-            }
-            Ok(other) => Err(self.wrong(&other)),
-            // That node refuses the entries too. But they tell it that another quorum has a leader (`elsewhere.rs`).
-            Err(TransportError::Refused { .. } | TransportError::OtherQuorum { .. }) => Ok(()),
-            Err(error) => Err(Unreachable::new(&error)),
+    async fn compare_logs(&self) -> Result<(), TransportError> {
+        let node = self.member.node_id;
+        let ask = |request| self.network.ask(node, &self.address, Some(self.member), request);
+        let unasked = |got: Response| wrong(node, &self.address, got.name().to_owned());
+        let witness = &self.network.contacts.witness;
+
+        let last = match ask(Request::Canvass).await? {
+            Response::Canvass(standing) => standing.last_log_id,
+            other => return Err(unasked(other)),
+        };
+        let Some(last) = last else { return Ok(()) };
+        witness.hear_of_entry(last);
+
+        // In this order, the voters are at least as new as that entry.
+        let voters = match ask(Request::Pull { after: WITHOUT_WAIT }).await? {
+            Response::Pull(pulled) => pulled.voters,
+            other => return Err(unasked(other)),
+        };
+        if voters.keys().all(|voter| *voter == self.network.member.node_id) {
+            return Ok(());
         }
+
+        witness.hear_of_other_voters(last);
+        if witness.is_only_voter() && witness.alone_since().is_none() {
+            let what = "this node has not applied its own members yet".to_owned();
+            return Err(TransportError::Unreachable { node, address: self.address.clone(), what });
+        }
+        Ok(())
     }
 
     async fn send_snapshot(&mut self, vote: Vote, snapshot: Snapshot) -> Result<Vote, CallError> {

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::{LogId, Membership, QuorumTypes, Snapshot, SnapshotMeta};
 use crate::cluster::metadata::format::{decode, encode};
 use crate::cluster::metadata::image::MetadataImage;
-use crate::cluster::quorum::storage::{QuorumStorage, QuorumWrite};
+use crate::cluster::quorum::storage::{QuorumSlot, QuorumStorage, QuorumWrite};
 use crate::store::Durability;
 
 /// What is stored and sent with a snapshot's bytes. The order of the fields is part of the format.
@@ -37,6 +37,22 @@ impl SnapshotDescription {
     }
 }
 
+/// Since when the voters are the same. The order of the fields is part of the format.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct VotersSince {
+    /// The last entry that has changed any member.
+    pub membership: Option<LogId>,
+    /// The last entry that has changed the voters. A later one, if that is not known.
+    pub entry: Option<LogId>,
+}
+
+impl VotersSince {
+    /// If nothing is known of earlier members.
+    pub(super) fn at(membership: &Membership) -> Self {
+        Self { membership: *membership.log_id(), entry: *membership.log_id() }
+    }
+}
+
 /// Where snapshots are kept.
 #[derive(Clone)]
 pub struct Snapshots {
@@ -57,6 +73,7 @@ pub struct SnapshotBuilder {
     pub(super) image: Arc<MetadataImage>,
     pub(super) last_applied: Option<LogId>,
     pub(super) membership: Membership,
+    pub(super) voters_since: VotersSince,
 }
 
 impl RaftSnapshotBuilder<QuorumTypes> for SnapshotBuilder {
@@ -67,9 +84,10 @@ impl RaftSnapshotBuilder<QuorumTypes> for SnapshotBuilder {
         let image = self.image.clone();
         let snapshots = self.snapshots.clone();
         let saved = meta.clone();
+        let voters_since = self.voters_since;
         let bytes = crate::types::task::spawn_blocking(move || -> io::Result<Vec<u8>> {
             let bytes = image.to_bytes().map_err(io::Error::other)?;
-            snapshots.save(&saved, bytes.clone())?;
+            snapshots.save(&saved, voters_since, bytes.clone())?;
             Ok(bytes)
         })
         .await
@@ -97,18 +115,28 @@ impl Snapshots {
     }
 
     /// Makes this the stored snapshot, unless that is newer: the log may be purged up to there. Blocking.
-    pub(super) fn save(&self, meta: &SnapshotMeta, bytes: Vec<u8>) -> io::Result<()> {
+    pub(super) fn save(&self, meta: &SnapshotMeta, voters_since: VotersSince, bytes: Vec<u8>) -> io::Result<()> {
         let _turn = self.one_at_a_time.lock();
         if next_index(meta) < *self.saved.borrow() {
             return Ok(());
         }
 
         let description = encode(&SnapshotDescription::new(meta, bytes.len())).map_err(io::Error::other)?;
-        self.store
-            .write(vec![QuorumWrite::Snapshot { description, bytes }], Durability::Synced)
-            .map_err(io::Error::other)?;
+        let voters_since = QuorumWrite::Slot(QuorumSlot::VotersSince, encode(&voters_since).map_err(io::Error::other)?);
+        let writes = vec![QuorumWrite::Snapshot { description, bytes }, voters_since];
+        self.store.write(writes, Durability::Synced).map_err(io::Error::other)?;
         self.is_saved(meta);
         Ok(())
+    }
+
+    /// For the stored snapshot, which has these members.
+    pub(super) fn voters_since(&self, membership: &Membership) -> io::Result<VotersSince> {
+        let stored = self.store.slot(QuorumSlot::VotersSince).map_err(io::Error::other)?;
+        let stored = stored.map(|bytes| decode::<VotersSince>("the age of the voters", &bytes));
+        let stored = stored.transpose().map_err(io::Error::other)?;
+
+        let is_current = |stored: &VotersSince| stored.membership == *membership.log_id();
+        Ok(stored.filter(is_current).unwrap_or_else(|| VotersSince::at(membership)))
     }
 
     /// The stored snapshot, if there is one.
@@ -135,7 +163,7 @@ mod tests {
         for index in [9, 5] {
             let leader_id = LeaderId { term: 1, node_id: MemberId::default() };
             let meta = SnapshotMeta { last_log_id: Some(LogId { leader_id, index }), ..SnapshotMeta::default() };
-            snapshots.save(&meta, Vec::new()).unwrap();
+            snapshots.save(&meta, VotersSince::default(), Vec::new()).unwrap();
         }
         assert_eq!(snapshots.load().unwrap().map(|stored| next_index(&stored.meta)), Some(10));
     }

@@ -7,8 +7,9 @@ use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use std::io;
 use std::sync::Arc;
+use tokio::sync::watch;
 
-use super::snapshot::{SnapshotBuilder, Snapshots};
+use super::snapshot::{SnapshotBuilder, Snapshots, VotersSince};
 use super::{Applied, LogId, Membership, QuorumTypes, Snapshot, SnapshotMeta};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::delta::Delta;
@@ -23,6 +24,7 @@ pub struct StateMachine {
     feed: Arc<Feed>,
     last_applied: Option<LogId>,
     membership: Membership,
+    voters_since: watch::Sender<VotersSince>,
 }
 
 impl StateMachine {
@@ -31,11 +33,34 @@ impl StateMachine {
     /// # Errors
     /// When the snapshot cannot be read or is of a format that this build does not know.
     pub fn open(snapshots: Snapshots, publisher: Arc<Publisher>, feed: Arc<Feed>) -> io::Result<Self> {
-        let mut machine = Self { snapshots, publisher, feed, last_applied: None, membership: Membership::default() };
+        let mut machine = Self {
+            snapshots,
+            publisher,
+            feed,
+            last_applied: None,
+            membership: Membership::default(),
+            voters_since: watch::Sender::default(),
+        };
         if let Some(stored) = machine.snapshots.load()? {
             machine.restore(&stored.meta, &stored.snapshot)?;
+            machine.voters_since.send_replace(machine.snapshots.voters_since(&machine.membership)?);
         }
         Ok(machine)
+    }
+
+    /// Follows the applied entries.
+    pub fn voters_since(&self) -> watch::Receiver<VotersSince> {
+        self.voters_since.subscribe()
+    }
+
+    fn apply_membership(&mut self, next: Membership) {
+        let mut voters_since = VotersSince::at(&next);
+        if next.membership().get_joint_config() == self.membership.membership().get_joint_config() {
+            voters_since.entry = self.voters_since.borrow().entry;
+        }
+
+        self.voters_since.send_replace(voters_since);
+        self.membership = next;
     }
 
     fn restore(&mut self, meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
@@ -85,7 +110,7 @@ impl RaftStateMachine<QuorumTypes> for StateMachine {
             let reply = match &entry.payload {
                 EntryPayload::Blank => Applied::Nothing,
                 EntryPayload::Membership(membership) => {
-                    self.membership = Membership::new(Some(entry.log_id), membership.clone());
+                    self.apply_membership(Membership::new(Some(entry.log_id), membership.clone()));
                     Applied::Nothing
                 }
                 EntryPayload::Normal(command) => {
@@ -116,14 +141,18 @@ impl RaftStateMachine<QuorumTypes> for StateMachine {
             image: self.publisher.image(),
             last_applied: self.last_applied,
             membership: self.membership.clone(),
+            voters_since: *self.voters_since.borrow(),
         }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, bytes: Vec<u8>) -> io::Result<()> {
         let (snapshots, saved_meta, saved) = (self.snapshots.clone(), meta.clone(), bytes.clone());
-        crate::types::task::spawn_blocking(move || snapshots.save(&saved_meta, saved))
+        let voters_since = VotersSince::at(&meta.last_membership);
+        crate::types::task::spawn_blocking(move || snapshots.save(&saved_meta, voters_since, saved))
             .await
             .map_err(io::Error::other)??;
+
+        self.voters_since.send_replace(voters_since);
         self.restore(meta, &bytes)
     }
 
