@@ -1,6 +1,6 @@
 """Voters of the last release and of this version make one metadata quorum, although their Raft libraries differ."""
 
-import time
+import re
 
 import releases
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
@@ -10,14 +10,20 @@ from runner import Schedule
 
 # A leader makes a snapshot after this many entries, and then drops the first half.
 SNAPSHOT_ENTRIES = 2048
+# Both versions send a snapshot in chunks of this size.
+CHUNK_BYTES = 512 * 1024
 # With so many topics of this setting, a snapshot has several chunks.
 LARGE_TOPICS = 50
 LARGE_VALUE = ",".join(f"{partition}:1" for partition in range(4000))
+# Only openraft's log shows that it drops entries.
+LOG_LEVELS = "OTTLA_LOG=info,openraft=error,openraft::replication=off,openraft::engine::handler::log_handler=info"
 
 
 def mixed_cluster(old_ids: set[int]) -> Cluster:
     """Node 1 writes the first entry, and leads."""
     cluster = Cluster(kind=releases.AnyNode)
+    for node in cluster.nodes.values():
+        node.within = ("env", LOG_LEVELS)
     for node_id in old_ids:
         cluster.nodes[node_id].program = releases.released(releases.LAST)
     return cluster
@@ -40,9 +46,9 @@ def outgrow_the_log(node: Node) -> set[str]:
     for change in range(SNAPSHOT_ENTRIES):
         set_config(admin, "small", "retention.ms", 3_600_000 + change)
 
-    until("the leader has a snapshot", lambda: "saved a snapshot of the metadata" in node.log)
-    # It drops the entries only after its next attempt to reach the voter, at most 320 ms later. Nothing shows that.
-    time.sleep(2)
+    saved, _ = until("the leader has a snapshot", lambda: re.search(r"saved a snapshot of the metadata.* bytes=(\d+)", node.log))
+    assert int(saved[1]) > 2 * CHUNK_BYTES, f"the snapshot needs a first, a middle and a last chunk: {saved[0]}"
+    until("it has dropped the entries", lambda: re.search(r"purge_upto.*T\d", node.log))
     return set(configs)
 
 
