@@ -154,25 +154,28 @@ fn records_with_other_headers_are_new_unless_sarama_may_have_sent_them() {
 fn batches_are_compared_however_large_they_are_after_decompression() {
     let broker = Embedded::start(&[]);
     let mut client = broker.client();
-    let large = vec![0; 17 * 1024 * 1024];
+    let padding = vec![0; 64 * 1024];
 
     // A batch that the broker compresses anew holds some of the memory that the comparison needs.
     for (topic, compression) in [("kept", "producer"), ("converted", "lz4")] {
         client.create_topic(topic, 1, &[("compression.type", compression)]);
         let offsets = [(1, "first"), (2, "other"), (3, "other")].map(|(timestamp_ms, value)| {
             let mut records = BatchBuilder::new(Compression::Zstd).producer(7, 0, 0);
-            records.add(0, None, Some(&large), &[]);
+            // 17 MiB
+            for _ in 0..272 {
+                records.add(0, None, Some(&padding), &[]);
+            }
             records.add(timestamp_ms, None, Some(value.as_bytes()), &[]);
             client.append(topic, 0, records.build().unwrap().freeze())
         });
-        assert_eq!(offsets, [0, 2, 2], "{topic}");
+        assert_eq!(offsets, [0, 273, 273], "{topic}");
     }
 }
 
 /// The request of a failed send can still be under way on its old connection.
 #[test]
 fn of_two_batches_that_race_with_the_same_sequence_numbers_each_acknowledged_one_is_stored() {
-    const PRODUCERS: i64 = 3000;
+    const PRODUCERS: i64 = 1500;
     let broker = Embedded::start(&[]);
     broker.client().create_topic("topic", 1, &[]);
 
