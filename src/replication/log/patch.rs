@@ -8,6 +8,7 @@
 //! timestamp, and it gives way to the real batch.
 
 mod compact_like;
+mod deletions;
 mod lost_batches;
 mod outcomes;
 mod remains;
@@ -22,7 +23,6 @@ use self::remains::Remains;
 use super::partition_log::Place;
 use super::transactions::AbortedTransaction;
 use super::{LogError, PartitionLog};
-use crate::protocol::batch_builder::merge;
 use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::{BatchHeader, BatchView, Batches, NO_TIMESTAMP, TimestampType, empty_batch, stamp};
 use crate::protocol::records::RecordReader;
@@ -62,7 +62,7 @@ pub struct Patch {
     pub source_committed_end: i64,
     /// The transactions that have no marker there, as [`Self::open_transactions`] has them.
     pub open_at_source: Vec<(i64, i64)>,
-    /// Whether it adds only markers, and batches with tombstones.
+    /// Whether it adds only markers and tombstones.
     pub takes_only_deletions: bool,
     /// The same below this offset, except where bytes are damaged. Elsewhere compaction has removed the missing values.
     pub keeps_gaps_below: i64,
@@ -460,7 +460,7 @@ impl Patch {
             }
             if is_data && self.is_undecided(log, &header)? {
                 added.has_undecided = true;
-            } else if self.put(self.with_own_records(batch)?) {
+            } else if self.wanted_part(batch)?.is_some_and(|wanted| self.put(wanted)) {
                 self.added_bytes += header.size_bytes();
                 aborted_from.map_or(Ok(()), |first_offset| self.note_abort(log, &header, first_offset))?;
             }
@@ -483,8 +483,7 @@ impl Patch {
         let own = self.batches.get(&added.header.base_offset).filter(is_at_risk);
         let Some(own) = own.filter(|_| self.is_refill && !self.replaces_compacted()) else { return Ok(added) };
 
-        let (own_view, added_view) = (BatchView::parse(&own.bytes)?, BatchView::parse(&added.bytes)?);
-        let merged = Batch::parse(merge(&own_view, &added_view, DECOMPRESSED_BATCH_MAX_BYTES)?.freeze())?;
+        let merged = own.merged_with(&added)?;
         Ok(match merged.header.record_count {
             count if count == own.header.record_count => own.clone(),
             count if count == added.header.record_count => added,
@@ -521,12 +520,6 @@ impl Patch {
             Source::Follower => offset < common_end || log.epoch_at(offset)?.is_none(),
             Source::Uncompared => offset < common_end,
         })
-    }
-
-    fn takes_values_of(&self, header: &BatchHeader) -> bool {
-        let overlaps = |offsets: &Range<i64>| offsets.start <= header.last_offset() && header.base_offset < offsets.end;
-        let may_be_lost = header.last_offset() >= self.keeps_gaps_below || self.damaged.iter().any(overlaps);
-        may_be_lost && !self.takes_only_deletions
     }
 
     /// Returns false if it has these offsets already.

@@ -203,6 +203,8 @@ struct Attempt<'a> {
     has_unclean_values: bool,
     /// Whether each replica that has answered lacks tombstones which are gone here.
     is_outdated: BTreeMap<BrokerId, bool>,
+    /// The outdated replicas whose tombstones the current patch needs.
+    needed_for_deletions: Vec<BrokerId>,
     /// The replicas that lack the markers for some records of the current patch.
     lagging: BTreeSet<BrokerId>,
 }
@@ -233,6 +235,7 @@ impl<'a> Attempt<'a> {
             to_follow: Vec::new(),
             has_unclean_values: false,
             is_outdated: BTreeMap::new(),
+            needed_for_deletions: Vec::new(),
             lagging: BTreeSet::new(),
         })
     }
@@ -340,13 +343,17 @@ impl<'a> Attempt<'a> {
         let most_runs = if live.start < self.singly_below { 1 } else { PATCH_RUNS };
         let mut patch = log.begin_patch(live, most_runs).await?;
         self.to_follow.clear();
+        self.needed_for_deletions.clear();
         self.has_unclean_values = false;
         // Until the next attempt has read them, the gaps of compaction would pass for holes.
         let has_unread_rows = || partition.damage().has_unread_rows;
         if has_unread_rows() {
             return Ok(None);
         }
-        let outcome = self.fill(&mut patch).await?;
+        let mut outcome = self.fill(&mut patch).await?;
+        if outcome == Outcome::Done && !self.copy_deletions(&mut patch).await? {
+            outcome = if patch.damage.is_some() { Outcome::Awaited } else { Outcome::Hole };
+        }
         if has_unread_rows() {
             return Ok(None);
         }
@@ -568,8 +575,10 @@ impl<'a> Attempt<'a> {
                 let needs_deletions = is_followed || self.may_have_outdated_values();
                 match self.check_outdated(source).await? {
                     Some(false) => {}
-                    Some(true) if needs_deletions && !self.copy_deletions(source, patch).await? => return Ok(None),
-                    Some(true) => continue,
+                    Some(true) => {
+                        self.needed_for_deletions.extend(needs_deletions.then_some(source));
+                        continue;
+                    }
                     None if is_followed => return Ok(None),
                     None => {
                         answers.push((source, Answer::Silent));

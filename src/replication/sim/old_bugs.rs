@@ -39,6 +39,10 @@ pub enum OldBug {
     IsrIsUpToDate,
     /// A mended log took aborted records for committed ones, because their transaction was still open at the source.
     OpenIsCommitted,
+    /// A mended log took deleted values from a replica that had gone back, because their batches had tombstones too.
+    ValuesBesideTombstones,
+    /// After `ottla.recovery.wait.ms`, a short log was elected although a damaged one that went further was there.
+    OverdueBesideLongerLog,
     /// A follower that had dropped committed records stayed in the ISR, and could be elected.
     TruncatedInIsr,
     /// A replica lacked the values that it had compacted in favour of records which an unclean election then lost.

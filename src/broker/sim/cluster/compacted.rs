@@ -233,13 +233,16 @@ impl History {
         }
     }
 
-    /// Each offset stays intact on one replica at least. All must be in sync and whole.
     fn spoil_several(&mut self) {
         let mut ids = self.world.in_any_order();
         ids.retain(|id| self.replica(*id).is_some());
+        self.spoil_apart(&ids);
+    }
 
+    /// Each offset stays intact on one of these replicas at least. All must be in sync and whole.
+    fn spoil_apart(&mut self, ids: &[BrokerId]) {
         let mut spoiled: Vec<Vec<Range<i64>>> = Vec::new();
-        for id in ids {
+        for &id in ids {
             let stored = self.world.stored(id, 0).expect("a replica");
             let mut own = Vec::new();
             let mut offset = 0;
@@ -247,8 +250,8 @@ impl History {
                 let offsets = offset..run.last_offset + 1;
                 offset = offsets.end;
                 let overlaps = |other: &Range<i64>| other.start < offsets.end && offsets.start < other.end;
-                let is_last_copy = spoiled.iter().filter(|all| all.iter().any(overlaps)).count() == REPLICAS - 1;
-                if is_last_copy || !self.world.random.once_in(5) {
+                let intact_copies = ids.len() - spoiled.iter().filter(|all| all.iter().any(overlaps)).count();
+                if intact_copies == 1 || !self.world.random.once_in(5) {
                     continue;
                 }
 

@@ -38,16 +38,19 @@ impl World {
         }
     }
 
+    /// Whether or not another machine has what it loses.
+    pub async fn cut_power(&mut self, id: BrokerId) {
+        self.kill(id).await;
+        self.note(format!("the machine of {id} loses power"));
+        self.machines.lock().get_mut(&id).expect("a machine").lose_power();
+    }
+
     /// One fault and a pause, while replicas catch up. Only `unreliable` loses what it has not synced.
     pub async fn hinder(&mut self, unreliable: BrokerId) {
         let id = self.in_any_order()[0];
-        match self.random.below(16) {
+        match self.random.below(18) {
             0 => self.kill(id).await,
-            1 => {
-                self.kill(unreliable).await;
-                self.note(format!("the machine of {unreliable} loses power"));
-                self.machines.lock().get_mut(&unreliable).expect("a machine").lose_power();
-            }
+            1 => self.cut_power(unreliable).await,
             2 => self.quorum.noise(20, 60),
             3..5 => failing_reads::switch(self.random.once_in(2)),
             // The replicas find their damage.
@@ -64,6 +67,11 @@ impl World {
                 self.note("all go on".to_owned());
                 self.quorum.heal();
                 self.processes.lock().values().for_each(|process| process.life.go_on());
+            }
+            12..14 => {
+                let [from, to, ..] = self.in_any_order()[..] else { panic!("two brokers") };
+                self.note(format!("nothing goes from {from} to {to}"));
+                self.quorum.cut(from, to);
             }
             _ => self.start(id).await,
         }

@@ -118,7 +118,7 @@ impl Batch {
     }
 
     /// Tombstones stay, because the other replica may have shown their values before it compacted again.
-    fn compacted_like(&self, other: Option<&Self>) -> Result<Option<Self>, LogError> {
+    pub(super) fn compacted_like(&self, other: Option<&Self>) -> Result<Option<Self>, LogError> {
         if other.is_some_and(|other| other.header.crc == self.header.crc) {
             return Ok(Some(self.clone()));
         }

@@ -530,9 +530,40 @@ async fn only_a_whole_leader_takes_values_away_in_a_refill() {
         patch.add(&own.log, &left_of_batch(offered), &[]).expect("batches");
         assert_eq!(patch.apply(&own.log).await, Ok(true));
 
-        let stored = all_batches(&own.log).await;
-        let mut records = RecordReader::new(&BatchView::parse(&stored).expect("a batch"), 1 << 20).expect("records");
-        let offsets = Vec::from_iter(std::iter::from_fn(|| records.next().map(|one| one.expect("a record").offset)));
+        let offsets = offsets_of_first_batch(&own.log).await;
         assert_eq!(offsets, expected, "{offered:?} from a source that is partial: {is_partial}");
+    }
+}
+
+/// What compaction has left of a batch with values at the offsets 0 and 2, and tombstones at 1 and 3.
+fn left_of_mixed_batch(offsets: &[i64]) -> Bytes {
+    let mut builder = BatchBuilder::default();
+    for value in [Some(&b"value"[..]), None].repeat(2) {
+        builder.add(1, Some(b"key"), value, &[]);
+    }
+    let mut whole = builder.build().expect("a batch");
+    stamp(&mut whole, 0, 0, TimestampType::CreateTime, 1).expect("a batch");
+    let whole = BatchView::parse(&whole).expect("a batch");
+    retain(&whole, None, 1 << 20, |one| offsets.contains(&one.offset)).expect("a batch").freeze()
+}
+
+async fn offsets_of_first_batch(log: &PartitionLog) -> Vec<i64> {
+    let stored = all_batches(log).await;
+    let mut records = RecordReader::new(&BatchView::parse(&stored).expect("a batch"), 1 << 20).expect("records");
+    Vec::from_iter(std::iter::from_fn(|| records.next().map(|one| one.expect("a record").offset)))
+}
+
+#[tokio::test]
+async fn tombstones_come_without_the_values_beside_them() {
+    for (takes_only_deletions, keeps_gaps_below) in [(true, 0), (false, 4)] {
+        let own = fixture();
+        own.log.append_replicated(&left_of_mixed_batch(&[2]), &Copying::with(removed(0))).expect("queued");
+        settle(&*own.store);
+
+        let mut patch = own.log.begin_patch(0..4, PATCH_RUNS).await.expect("a patch");
+        (patch.takes_only_deletions, patch.keeps_gaps_below) = (takes_only_deletions, keeps_gaps_below);
+        patch.add(&own.log, &left_of_mixed_batch(&[0, 1, 2, 3]), &[]).expect("batches");
+        assert_eq!(patch.apply(&own.log).await, Ok(true));
+        assert_eq!(offsets_of_first_batch(&own.log).await, [1, 2, 3]);
     }
 }

@@ -42,12 +42,24 @@ impl Attempt<'_> {
             && !self.partition.damage().follows_replicas.is_empty()
     }
 
-    /// Copies only the tombstones and markers of an outdated replica. Returns false if it does not answer.
-    pub(super) async fn copy_deletions(&mut self, source: BrokerId, patch: &mut Patch) -> Result<bool, ReplicaError> {
-        patch.takes_only_deletions = true;
-        let answer = self.copy_outdated(source, patch).await;
-        patch.takes_only_deletions = false;
-        Ok(answer? != Answer::Silent)
+    /// Copies the tombstones and markers of outdated replicas. Returns false if one does not answer.
+    ///
+    /// Call it when nobody is asked for values any more. A batch of tombstones would hide that its values are missing.
+    pub(super) async fn copy_deletions(&mut self, patch: &mut Patch) -> Result<bool, ReplicaError> {
+        if self.needed_for_deletions.is_empty() {
+            return Ok(true);
+        }
+
+        let mut with_deletions = patch.clone();
+        with_deletions.takes_only_deletions = true;
+        for source in self.needed_for_deletions.clone() {
+            if self.copy_outdated(source, &mut with_deletions).await? == Answer::Silent {
+                return Ok(false);
+            }
+        }
+
+        *patch = with_deletions;
+        Ok(true)
     }
 
     /// Adds the answers of those that are not among `answers`.
@@ -86,11 +98,14 @@ impl Attempt<'_> {
     async fn copy_outdated(&mut self, source: BrokerId, patch: &mut Patch) -> Result<Answer, ReplicaError> {
         // It never gets its markers. A person decides about all its values at once. But nobody is asked for its deletions,
         // and an aborted tombstone would delete a key.
-        let undecided = if patch.takes_only_deletions { Undecided::LeaveOut } else { Undecided::Take };
+        let takes_values = !patch.takes_only_deletions;
+        let undecided = if takes_values { Undecided::Take } else { Undecided::LeaveOut };
         let bytes_before = patch.added_bytes();
         let answer = self.copy(source, patch, undecided).await?;
         if patch.added_bytes() > bytes_before {
             self.to_follow.push(source);
+        }
+        if patch.added_bytes() > bytes_before && takes_values {
             warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?patch.offsets, source, "only an outdated replica has these records. Deleted keys or aborted records may come back with them");
         }
         Ok(answer)

@@ -1,6 +1,6 @@
 //! Replicas go back to a time before tombstones and markers that the others have removed, as after a power failure. Or
-//! one goes back, and another one is damaged (`setbacks.rs`). Every third history has a bucket, and in another third the
-//! cleanup policy changes. Some begin with records that have no leader epochs, and the last round moves replicas.
+//! one goes back, before or while damaged ones are mended (`setbacks.rs`). Every third history has a bucket, and in another
+//! third the cleanup policy changes. Some begin with records that have no leader epochs, and the last round moves replicas.
 //! `OUTDATED_SEEDS` sets the number of histories.
 
 use super::*;
@@ -74,6 +74,24 @@ impl History {
         }
     }
 
+    /// Returns the damaged replica once it has found its damage.
+    async fn begin_mending(&mut self, id: BrokerId) -> Arc<Partition> {
+        self.world.start(id).await;
+        divergence::until(|| self.replica(id).is_some()).await;
+        let replica = divergence::replica(&self.world, id);
+        values(&replica, i64::MAX);
+        replica
+    }
+
+    /// Returns soon after the damaged replica has taken values from another one.
+    async fn mend_for_a_moment(&mut self, id: BrokerId) {
+        let replica = self.begin_mending(id).await;
+        let has_values = || replica.gap().is_none() || !replica.damage().follows_replicas.is_empty();
+        // Its sources may have nothing to give.
+        let _ = timeout(divergence::SETTLED, divergence::until(has_values)).await;
+        sleep(Duration::from_millis(self.world.random.below(30))).await;
+    }
+
     async fn copy_later(&mut self, id: BrokerId) -> Machine {
         let steps = self.world.random.below(STEPS as u64) as usize;
         self.work_for(steps).await;
@@ -104,7 +122,7 @@ async fn run(seed: u64) {
     history.fill_other_partition().await;
     for round in 0..ROUNDS {
         history.choose_policy(changes_policy).await;
-        let [first, second, _] = history.world.in_any_order()[..] else { panic!("three brokers") };
+        let [first, second, third] = history.world.in_any_order()[..] else { panic!("three brokers") };
         let [first_copy, second_copy] = if round == 0 && seed % 2 == 1 && !has_bucket {
             history.begin_without_epochs().await;
             [first, second].map(|id| history.world.copy_of(id))
@@ -117,11 +135,23 @@ async fn run(seed: u64) {
         history.choose_policy(changes_policy).await;
         history.heal_and_check().await;
 
-        if history.world.random.once_in(2) {
-            history.world.go_back(second, second_copy).await;
-            history.hinder(second, Allowed::Faults).await;
-        } else {
-            history.world.spoil_a_third(second).await;
+        match history.world.random.below(6) {
+            0..2 => {
+                history.world.go_back(second, second_copy).await;
+                history.hinder(second, Allowed::Faults).await;
+            }
+            2 => history.world.spoil_a_third(second).await,
+            3 => {
+                history.world.spoil_a_third(second).await;
+                history.mend_for_a_moment(second).await;
+                if history.world.random.once_in(2) {
+                    history.world.cut_power(second).await;
+                }
+            }
+            _ => {
+                history.spoil_apart(&[second, third]);
+                history.mend_for_a_moment(second).await;
+            }
         }
         history.world.go_back(first, first_copy).await;
         history.hinder(first, if round + 1 < ROUNDS { Allowed::Writes } else { Allowed::Moves }).await;
@@ -168,10 +198,10 @@ fn a_replica_that_has_gone_back_is_outdated_while_it_is_still_in_the_isr() {
 }
 
 /// It has given values, so its tombstones must follow. Some of those are in transactions that were aborted later.
-async fn go_back_while_giving_values(seed: u64) {
+async fn go_back_while_giving_values(seed: u64, stays_outdated: bool) {
     let mut history = History::new(seed).await;
     set_policy(&history.world, "compact").await;
-    let [source, damaged, _] = divergence::roles(&history.world);
+    let [source, damaged, third] = divergence::roles(&history.world);
     history.work_for(STEPS).await;
     history.begin_transactions().await;
     let copy = history.world.copy_of(source);
@@ -179,13 +209,16 @@ async fn go_back_while_giving_values(seed: u64) {
     history.heal_and_check().await;
 
     history.world.spoil_a_third(damaged).await;
-    history.world.start(damaged).await;
-    divergence::until(|| history.replica(damaged).is_some()).await;
-    let replica = divergence::replica(&history.world, damaged);
-    values(&replica, i64::MAX);
+    let replica = history.begin_mending(damaged).await;
     divergence::until(|| replica.gap().is_none() || replica.damage().follows_replicas.contains(&source)).await;
     history.world.kill(source).await;
     history.world.machines.lock().insert(source, copy);
+    if stays_outdated {
+        // Otherwise it mostly catches up before it is asked.
+        history.world.quorum.cut(source, third);
+        history.world.start(source).await;
+        sleep(divergence::SETTLED).await;
+    }
     history.heal_and_check().await;
 }
 
@@ -235,7 +268,16 @@ fn check_open_transactions(history: impl AsyncFn(u64)) {
 
 #[test]
 fn no_aborted_tombstone_comes_from_a_source_that_goes_back() {
-    check_open_transactions(go_back_while_giving_values);
+    check_open_transactions(async |seed| go_back_while_giving_values(seed, false).await);
+}
+
+#[test]
+fn no_deleted_value_comes_with_the_tombstones_of_a_source_that_goes_back() {
+    let finding = |seed| archives::finding_in(seed, go_back_while_giving_values(seed, true));
+    assert_eq!(archives::seeds("OUTDATED_SEEDS", 8).find_map(finding), None);
+
+    let found = OldBug::ValuesBesideTombstones.put_back(|| (0..1000).find_map(finding));
+    assert!(found.as_ref().is_some_and(|said| said.contains("instead of None")), "{found:?}");
 }
 
 #[test]
