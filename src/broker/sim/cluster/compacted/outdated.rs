@@ -319,6 +319,48 @@ fn a_person_decides_about_a_source_that_cannot_get_its_markers_once_no_other_rep
     }
 }
 
+/// The simulated controllers have `ottla.recovery.wait.ms`. The damaged replica waits for a decision about the others.
+async fn return_with_longest_log_damaged() {
+    let mut history = History::new(0).await;
+    set_policy(&history.world, "compact").await;
+    history.fill_other_partition().await;
+    history.work_for(STEPS).await;
+    history.heal_and_check().await;
+    let [damaged, others @ ..] = divergence::roles(&history.world);
+    let copies = others.map(|id| (id, history.world.copy_of(id)));
+    history.purge().await;
+    let end_offset = divergence::replica(&history.world, damaged).log().end_offset();
+
+    for (id, copy) in copies {
+        history.world.kill(id).await;
+        history.world.machines.lock().insert(id, copy);
+    }
+    history.spoil_first_runs(damaged, 1);
+    history.begin_mending(damaged).await;
+    sleep(divergence::SETTLED).await;
+    // It loses nothing, but cannot prove that. So it leaves the ISR.
+    let copy = history.world.copy_of(damaged);
+    history.world.kill(damaged).await;
+    history.world.machines.lock().insert(damaged, copy);
+    history.world.end_faults().await;
+    sleep(2 * divergence::SETTLED).await;
+
+    let replica = divergence::replica(&history.world, damaged);
+    assert_eq!(replica.log().end_offset(), end_offset, "the newest records are dropped");
+    replica.set_config(divergence::compacted_with_policy("copy"));
+    history.world.heal().await;
+    assert_eq!(replica.high_watermark(), end_offset);
+}
+
+#[test]
+fn the_limit_of_the_recovery_wait_drops_no_record_of_a_running_replica() {
+    let finding = || archives::finding_in(0, return_with_longest_log_damaged());
+    assert_eq!(finding(), None);
+
+    let found = OldBug::OverdueBesideLongerLog.put_back(finding);
+    assert!(found.as_ref().is_some_and(|said| said.contains("the newest records are dropped")), "{found:?}");
+}
+
 /// The outdated replicas would offer deleted values for the gaps of compaction, and the leader would wait for a decision.
 #[test]
 fn a_failed_read_at_the_start_leaves_no_holes_behind() {
