@@ -47,6 +47,7 @@ tags! {
     DeletedBatches = 20_074,
     GapCauses = 20_075,
     MarkLoss = 20_076,
+    GroupOffsets = 20_077,
     DescribeNodes = 20_080,
     MayRestart = 20_081,
     ChangeNodes = 20_082,

@@ -16,6 +16,14 @@ pub fn is_internal(topic: &str) -> bool {
     [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, SHARE_GROUP_STATE_TOPIC].contains(&topic)
 }
 
+/// Whether Kafka Streams could have given this name to a topic between two steps, also those of a foreign key join.
+pub fn is_repartition_topic(topic: &str) -> bool {
+    let ends = ["-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+    let joins = ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-"];
+    ends.iter().any(|end| topic.ends_with(end))
+        || (topic.ends_with("-topic") && joins.iter().any(|join| topic.contains(join)))
+}
+
 /// Kafka's rules for topic names (`Topic.validate`).
 ///
 /// # Errors

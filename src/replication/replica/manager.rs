@@ -207,7 +207,7 @@ impl ReplicaManager {
         self.brokers.get_or_init(|| brokers);
     }
 
-    pub(super) fn brokers(&self) -> Option<&Brokers> {
+    pub fn brokers(&self) -> Option<&Brokers> {
         self.brokers.get()
     }
 

@@ -20,6 +20,7 @@ use crate::protocol::streams::{
     Assignment, DescribedGroup, DescribedSubtopology, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
     TaskIds,
 };
+use crate::types::topic_name::is_repartition_topic;
 use crate::{Fault, Terminal, Tool, block_on};
 
 const GROUP: Opt = Opt::value(
@@ -478,11 +479,8 @@ async fn positions(
 fn internal_topics(group: &DescribedGroup, terminal: &mut Terminal) -> Vec<String> {
     let is_source = |topic: &str| subtopologies(group).any(|of_id| of_id.source_topics.iter().any(|one| one == topic));
     let is_internal = |topic: &str| {
-        let ends = ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
-        let joins = ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-"];
         topic.starts_with(&format!("{}-", group.group_id))
-            && (ends.iter().any(|end| topic.ends_with(end))
-                || (topic.ends_with("-topic") && joins.iter().any(|join| topic.contains(join))))
+            && (topic.ends_with("-changelog") || is_repartition_topic(topic))
     };
     let mut internal = Vec::new();
     for of_id in subtopologies(group) {

@@ -6,6 +6,7 @@ use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
+use super::streams_purge;
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::RequestContext;
@@ -38,11 +39,11 @@ pub async fn handle(
         let allowed = allowed.and_then(|()| meant.check(&image, &topic.name).map_err(|refusal| refusal.error));
         for wanted in &topic.partitions {
             let image = Arc::clone(&image);
-            let (broker, topic) = (Arc::clone(broker), topic.name.clone());
+            let (broker, context, topic) = (Arc::clone(broker), context.clone(), topic.name.clone());
             let (partition, offset) = (wanted.partition_index, wanted.offset);
             deletions.push(tokio::spawn(async move {
                 allowed?;
-                delete_one(&broker, &image, &topic, partition, offset, deadline).await
+                delete_one(&broker, &context, &image, &topic, partition, offset, deadline).await
             }));
         }
     }
@@ -67,6 +68,7 @@ pub async fn handle(
 
 async fn delete_one(
     broker: &Arc<Broker>,
+    context: &RequestContext,
     image: &MetadataImage,
     topic: &str,
     partition: i32,
@@ -86,12 +88,20 @@ async fn delete_one(
         return Err(ResponseError::PolicyViolation);
     }
     let high_watermark = partition.high_watermark();
-    let offset = if offset == HIGH_WATERMARK { high_watermark } else { offset };
+    let is_purge = offset != HIGH_WATERMARK && streams_purge::is_purge(&context.client_id, topic);
+    let mut offset = if offset == HIGH_WATERMARK { high_watermark } else { offset };
     if offset > high_watermark {
         partition.check_no_successor(leadership.leader_epoch).map_err(|error| error.error())?;
     }
     if offset < 0 || offset > high_watermark {
         return Err(ResponseError::OffsetOutOfRange);
+    }
+    if is_purge {
+        let limit = timeout_at(deadline, streams_purge::limit(broker, &partition, offset)).await;
+        let limit = limit.unwrap_or(Err(ResponseError::RequestTimedOut));
+        offset = limit.inspect_err(|error| context.refused(*error, topic, &streams_purge::reason(*error)))?;
+        // The partition may have lost its tail meanwhile.
+        partition.check_leader(leadership.leader_epoch).map_err(|error| error.error())?;
     }
     archive::delete_records(&broker.cluster, &partition, offset).await.map_err(|error| error.error())?;
     let works = |id| broker.cluster.image().is_active(id);

@@ -10,3 +10,4 @@ pub mod produce_in_transaction;
 pub mod retries;
 mod reused_sequences;
 mod schema_validation;
+pub mod streams_purge;

@@ -16,6 +16,7 @@ use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use std::future::ready;
 use std::sync::Arc;
 
+use crate::api::records::streams_purge;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::code_and_message;
 use crate::api::{Broker, subject_rights};
@@ -58,6 +59,7 @@ async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: B
         Tag::DeletedBatches => call.answer(|question| ready(deleted_batches::answer(&broker.replicas, question))).await,
         Tag::GapCauses => call.answer(|question| ready(gap_causes::answer(&broker.replicas, question))).await,
         Tag::MarkLoss => call.answer(|wish| ready(lost_commits::answer(&broker.replicas, wish))).await,
+        Tag::GroupOffsets => call.answer(|question| streams_purge::answer(broker, question).map(Ok)).await,
         Tag::DescribeNodes => call.answer(|request| nodes::describe(broker, context, request)).await,
         Tag::MayRestart => call.answer(|request| nodes::may_restart(broker, context, request)).await,
         Tag::ChangeNodes => call.answer(|request| nodes::change(broker, context, request)).await,

@@ -16,6 +16,7 @@ import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.GroupListing;
 import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.admin.StreamsGroupDescription;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -77,6 +78,7 @@ class StreamsTest {
                     write(producer, 400, 500);
                     instances.add(new Instance(application, protocol, guarantee, address));
                     await(counts, known, guarantee, 500);
+                    awaitPurge(admin, application + "-words-repartition");
                 } finally {
                     for (Instance instance : instances) {
                         instance.kill();
@@ -95,6 +97,15 @@ class StreamsTest {
             set.add(new AlterConfigOp(new ConfigEntry(entry.getKey(), entry.getValue()), AlterConfigOp.OpType.SET));
         }
         Kit.get(admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.GROUP, group), set)).all());
+    }
+
+    /** Ottla compares a purge with the group's offset, which must not hold it up. */
+    private static void awaitPurge(Admin admin, String topic) {
+        Map<TopicPartition, OffsetSpec> starts = new HashMap<>();
+        for (int partition = 0; partition < PARTITIONS; partition++) {
+            starts.put(new TopicPartition(topic, partition), OffsetSpec.earliest());
+        }
+        Kit.await("a purge", 60, () -> Kit.get(admin.listOffsets(starts).all()).values().stream().anyMatch(start -> start.offset() > 0));
     }
 
     /** What administrators see while both instances work. */
