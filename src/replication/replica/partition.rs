@@ -486,6 +486,11 @@ impl Partition {
         }
         let before = std::mem::replace(&mut *current, next);
         let (led, leads) = (before.leader == self.broker_id, next.leader == self.broker_id);
+        // A change of settings can begin an epoch while a request to leave the ISR is on its way.
+        let keeps_draining = led && leads && self.drains_in.load(Ordering::SeqCst) == before.leader_epoch;
+        if keeps_draining {
+            self.drains_in.fetch_max(next.leader_epoch, Ordering::SeqCst);
+        }
         if leads && led {
             match next.in_sync.cmp(&before.in_sync) {
                 std::cmp::Ordering::Less => self.isr.shrinks.increment(1),
@@ -561,6 +566,9 @@ impl Partition {
                 }
             }
             if let Some(followers) = followers.as_mut() {
+                if keeps_draining && is_new_epoch {
+                    followers.begin_drain();
+                }
                 followers.set_min_in_sync(self.min_in_sync());
                 self.progress.commit_replicated(followers, end_offset);
             }

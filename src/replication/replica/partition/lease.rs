@@ -93,7 +93,7 @@ impl Partition {
         )
     }
 
-    /// From now on, `acks=1` waits for the in-sync replicas in this leader epoch.
+    /// From now on, `acks=1` waits for the in-sync replicas, from this leader epoch until another broker leads.
     pub(in crate::replica) fn begin_drain(&self, leader_epoch: LeaderEpoch) {
         self.drains_in.fetch_max(leader_epoch, Ordering::SeqCst);
         if self.leadership().leader_epoch == leader_epoch
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_that_drains_needs_the_followers_until_its_epoch_ends() {
+    async fn a_leader_that_drains_needs_the_followers_until_another_one_leads() {
         let leader = Leader::new(3);
         let before = leader.write().unwrap();
         assert!(leader.1.drain(0).now_or_never().is_none());
@@ -275,7 +275,11 @@ mod tests {
         leader.followers_fetch(before + 1);
         assert!(!leader.is_acknowledged(after));
 
-        leader.1.set_leadership(&led_by(ME, 2, 3, 3));
+        leader.1.set_leadership(&led_by(ME, 1, 3, 3));
+        assert!(!leader.is_acknowledged(after), "a change of settings has ended the drain");
+
+        leader.1.set_leadership(&led_by(2, 2, 3, 3));
+        leader.1.set_leadership(&led_by(ME, 3, 3, 3));
         assert!(leader.is_acknowledged(after));
     }
 
