@@ -1,7 +1,7 @@
 """The first node goes back to a disk snapshot from the time when it was the only voter."""
 
 from founding import machines, topics, until_all_vote
-from losses import RECORDS, create, read, write
+from losses import RECORDS, create, log_dirs, read, write
 from nodes import eventually, tool, until
 from releases import VERSION_0_2, released
 from replication import in_sync
@@ -50,3 +50,35 @@ def test_a_snapshot_of_the_only_voter_loses_nothing_of_the_later_voters() -> Non
         for topic, name in (("single", "before"), ("shared", "before"), ("shared", "after"), ("newer", "after")):
             assert read(first, topic, name) == RECORDS, f"{topic}: {name}"
         eventually("it keeps the unknown topic", lambda: "They are kept" in first.log)
+
+
+def test_a_snapshot_from_before_the_upgrade_waits_for_the_later_voters_once_it_has_heard_them() -> None:
+    with machines() as made:
+        old = made.node(1, [1])
+        old.command = lambda properties: [released(VERSION_0_2), "serve", str(properties)]
+        until("0.2.0 is ready", old.start().is_ready)
+        with rolled_back(old):
+            assert old.stop() == 0
+            first, second, third = (made.start(number, [1]) for number in (1, 2, 3))
+            made.give_vote(2)
+            made.give_vote(3)
+            until_all_vote(first, [1, 2, 3])
+            create(first, "newer", "1:2:3")
+            write(first, "newer", "after")
+            first.kill()
+
+        first.start()
+        until("it stops", lambda: first.process.poll() is not None)
+        assert "Start it again" in first.log
+        second.kill()
+        third.kill()
+        # As if it had heard them before the end of its start.
+        (log_dirs(first)[0] / "history" / "joinable").unlink(missing_ok=True)
+
+        log_bytes = len(first.log)
+        first.start()
+        until("it waits or goes on", lambda: first.is_ready() or "ottla.restore.alone" in first.log[log_bytes:])
+        assert not first.is_ready(), "it goes on with its old metadata"
+        for node in (second.start(), third.start(), first):
+            until(f"node {node.node_id} is ready", node.is_ready)
+        assert read(first, "newer", "after") == RECORDS

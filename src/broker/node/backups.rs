@@ -237,7 +237,11 @@ pub(super) fn may_have_grown(
 
     // People upgrade on a copy of their folder, and that must keep working.
     let is_upgrade = notes.is_used() && !notes.has_mark(Mark::Joinable);
-    Ok(!is_upgrade || Backup::read(store)?.image.format_version() > FORMAT_OF_0_2)
+    if !is_upgrade {
+        return Ok(true);
+    }
+    let backup = Backup::read(store)?;
+    Ok(backup.has_missed_growth || backup.image.format_version() > FORMAT_OF_0_2)
 }
 
 fn can_be_joined(config: &BrokerConfig) -> bool {

@@ -76,7 +76,7 @@ pub struct Backup {
     pub(crate) term: u64,
     pub(crate) membership: Membership<MemberId, BasicNode>,
     /// See [`QuorumSlot::MissedGrowth`].
-    pub(crate) has_missed_growth: bool,
+    pub has_missed_growth: bool,
     /// With all entries of the log, committed or not.
     pub image: Arc<MetadataImage>,
 }
