@@ -26,7 +26,8 @@ static TURNS: Semaphore = Semaphore::const_new(16);
 pub struct GroupOffsets {
     group_ids: Vec<String>,
     id: TopicIdPartition,
-    /// The last one that the partition's leader knows of. A coordinator that does not would give an uncorrected offset.
+    /// What the partition's leader knows. A coordinator that knows less would give an uncorrected offset.
+    leader_epoch: LeaderEpoch,
     last_loss: Option<LeaderEpoch>,
 }
 
@@ -77,10 +78,10 @@ pub async fn limit(broker: &Broker, partition: &Partition, offset: i64) -> Resul
     }
 
     let id = partition.id();
-    let last_loss = image.last_lost_tail(&id);
-    let questions = by_coordinator
-        .into_iter()
-        .map(|(coordinator, group_ids)| ask(broker, coordinator, GroupOffsets { group_ids, id, last_loss }));
+    let (leader_epoch, last_loss) = (partition.leadership().leader_epoch, image.last_lost_tail(&id));
+    let questions = by_coordinator.into_iter().map(|(coordinator, group_ids)| {
+        ask(broker, coordinator, GroupOffsets { group_ids, id, leader_epoch, last_loss })
+    });
     limit_by(&join_all(questions).await.concat(), offset)
 }
 
@@ -115,9 +116,12 @@ async fn ask(broker: &Broker, coordinator: BrokerId, question: GroupOffsets) -> 
     }
 }
 
-pub async fn answer(broker: &Broker, GroupOffsets { group_ids, id, last_loss }: GroupOffsets) -> Vec<GroupOffset> {
-    let image = broker.cluster.image();
-    let Some(name) = image.topic_name(&id.topic_id).filter(|_| image.last_lost_tail(&id) >= last_loss) else {
+pub async fn answer(broker: &Broker, question: GroupOffsets) -> Vec<GroupOffset> {
+    let GroupOffsets { group_ids, id, leader_epoch, last_loss } = question;
+    let image = Arc::clone(&broker.groups.environment().topics().image);
+    let is_current = image.last_lost_tail(&id) >= last_loss
+        && image.partition(&id).is_some_and(|state| state.has_leader() && state.leader_epoch >= leader_epoch);
+    let Some(name) = image.topic_name(&id.topic_id).filter(|_| is_current) else {
         return vec![GroupOffset::Unknown; group_ids.len()];
     };
 
