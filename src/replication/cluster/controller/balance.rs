@@ -56,6 +56,7 @@ struct Wait {
     is_logged: bool,
     /// This cause shows only when the last broker has come.
     is_contest_logged: bool,
+    is_damage_logged: bool,
 }
 
 pub struct Balancer {
@@ -153,6 +154,7 @@ impl Balancer {
                 since: Instant::now(),
                 is_logged: false,
                 is_contest_logged: false,
+                is_damage_logged: false,
             });
             if wait.since.elapsed() >= WARN_AFTER && !wait.is_contest_logged {
                 let silent = ends.silent(image, &partition.id);
@@ -168,11 +170,24 @@ impl Balancer {
                     awaited.extend(silent);
                 }
             }
-            // The limit gives up the records of absent replicas only.
-            let is_over = longest.is_some_and(|longest| wait.since.elapsed() >= longest);
-            if is_over && !ends.awaits_mending(image, &partition.id) {
-                given_up.extend(ends.silent(image, &partition.id));
-                overdue.insert(partition);
+            if longest.is_some_and(|longest| wait.since.elapsed() >= longest) {
+                // The limit gives up the records of absent replicas only.
+                match ends.longer_damaged(image, &partition.id) {
+                    None => {
+                        given_up.extend(ends.silent(image, &partition.id));
+                        overdue.insert(partition);
+                    }
+                    Some(broker) if !wait.is_damage_logged => {
+                        wait.is_damage_logged = true;
+                        tracing::warn!(
+                            topic = image.topic_name(&partition.id.topic_id).map_or("", |name| &**name),
+                            partition = partition.id.partition,
+                            broker,
+                            "a partition waits beyond ottla.recovery.wait.ms, because its longest log is damaged. That broker's log says what the mending needs. An unclean election would drop its newest records"
+                        );
+                    }
+                    Some(_) => {}
+                }
             }
             waits.insert(partition, wait);
         }

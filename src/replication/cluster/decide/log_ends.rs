@@ -299,21 +299,35 @@ impl LogEnds {
         }
     }
 
+    /// Whether this broker's newest records were never committed, or others have likely taken their place.
+    fn has_replaced_tail(
+        &self,
+        image: &MetadataImage,
+        id: &TopicIdPartition,
+        state: &PartitionState,
+        broker: BrokerId,
+    ) -> bool {
+        let end_of = |broker| self.of(image, id, state, broker);
+        let last_leader = known_last_leader(image, id, state).filter(|broker| image.is_active(*broker));
+        let ends = end_of(broker).zip(last_leader.and_then(end_of));
+        ends.is_some_and(|(own, led)| own.is_abandoned(&led))
+            || self.doubt(image, id, state, broker) == Some(Doubt::Likely)
+    }
+
     /// The active replica that has most. One with a gap comes behind those that have what it lacks, and one that has nothing is the last choice.
     pub fn best(&self, image: &MetadataImage, id: &TopicIdPartition, state: &PartitionState) -> Option<BrokerId> {
         let led_last = |broker| state.rare.as_ref().is_some_and(|rare| rare.last_known_elr.contains(&broker));
         let told = self.told(image, id, state);
-        let last_leader = known_last_leader(image, id, state).filter(|broker| image.is_active(*broker));
         #[cfg(any(test, feature = "testing"))]
-        if last_leader.is_some() && crate::sim::old_bugs::OldBug::LastLeaderLeads.is_back() {
-            return last_leader;
+        if let Some(last_leader) = known_last_leader(image, id, state).filter(|broker| image.is_active(*broker))
+            && crate::sim::old_bugs::OldBug::LastLeaderLeads.is_back()
+        {
+            return Some(last_leader);
         }
-        let of_last_leader = last_leader.and_then(|broker| self.of(image, id, state, broker));
         let rank = |broker: &BrokerId| match self.of(image, id, state, *broker) {
             Some(end @ ReplicaEnd { last: Some((epoch, end_offset)), gap, .. }) => {
                 let rank = match gap {
-                    _ if of_last_leader.is_some_and(|led| end.is_abandoned(&led)) => 1,
-                    _ if self.doubt(image, id, state, *broker) == Some(Doubt::Likely) => 1,
+                    _ if self.has_replaced_tail(image, id, state, *broker) => 1,
                     None if !is_covered(&end, &told) => 4,
                     Some(_) => 3,
                     None => 2,
@@ -344,16 +358,20 @@ impl LogEnds {
         is_contested || is_surpassed || !self.silent(image, id).is_empty()
     }
 
-    /// Whether an active replica goes further than the best one, and must be mended before it can lead.
-    pub fn awaits_mending(&self, image: &MetadataImage, id: &TopicIdPartition) -> bool {
+    /// An active replica that goes further than the best one, and must be mended before it can lead.
+    pub fn longer_damaged(&self, image: &MetadataImage, id: &TopicIdPartition) -> Option<BrokerId> {
         #[cfg(any(test, feature = "testing"))]
         if crate::sim::old_bugs::OldBug::OverdueBesideLongerLog.is_back() {
-            return false;
+            return None;
         }
-        let Some(state) = image.partition(id).filter(|_| image.elects_only_with_proof()) else { return false };
+        let state = image.partition(id).filter(|_| image.elects_only_with_proof())?;
 
         let best_last = self.best(image, id, state).and_then(|broker| self.of(image, id, state, broker)?.last);
-        self.told(image, id, state).iter().any(|end| end.gap.is_some() && end.last > best_last)
+        let mut active = state.replicas.iter().copied().filter(|broker| image.is_active(*broker));
+        active.find(|broker| {
+            self.of(image, id, state, *broker).is_some_and(|end| end.gap.is_some() && end.last > best_last)
+                && !self.has_replaced_tail(image, id, state, *broker)
+        })
     }
 
     /// Whether the best replica has everything that was acknowledged, as far as any disk still has it, although the metadata do not say who was in sync.

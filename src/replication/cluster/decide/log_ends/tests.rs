@@ -362,6 +362,20 @@ fn no_log_is_elected_unasked_while_another_goes_further() {
     assert_eq!(compared(&image, &ends), 1, "it has all that 2 has");
 }
 
+#[test]
+fn a_damaged_log_is_waited_for_unless_its_tail_was_never_committed() {
+    let image = last_leader_is_back(&[1, 2, 3], 7);
+    let mut ends = LogEnds::default();
+    tell(&mut ends, &image, 2, Some((2, 80)), true);
+    tell(&mut ends, &image, 3, Some((2, 80)), true);
+
+    for (committed, awaited) in [(90, Some(1)), (70, None)] {
+        let last = Some((3, 95));
+        ends.note(1, 10, &[ReplicaEnd { id: FIRST, leader_epoch: 5, last, is_synced: true, gap: Some(10), committed }]);
+        assert_eq!(ends.longer_damaged(&image, &FIRST), awaited);
+    }
+}
+
 /// Each log has its epochs from offset 69 on, and knows of commits below 70. Broker 2 has led last, in epoch 4.
 fn with_tails(image: &MetadataImage, logs: [&[(LeaderEpoch, i64)]; 3]) -> LogEnds {
     let mut ends = LogEnds::default();
