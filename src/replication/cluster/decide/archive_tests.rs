@@ -5,7 +5,7 @@ use super::archives::{ArchiveChange, ArchiveRequest, change, fence_clearing, for
 use super::isr_tests::{FIRST, TOPIC, partition, world};
 use crate::bucket::segment::{Link, Segment};
 use crate::cluster::metadata::apply::apply;
-use crate::cluster::metadata::archive::Chain;
+use crate::cluster::metadata::archive::{Chain, Whole};
 use crate::cluster::metadata::record::{ConfigResource, PartitionState, RarePartitionState, Record};
 use crate::cluster::metadata::{purged_ends, rebuilt_numbers, uncopied_ends};
 use crate::cluster::{Delta, MetadataImage};
@@ -148,5 +148,21 @@ fn a_late_request_does_not_clear_the_archive_of_a_topic_that_stays_in_the_bucket
         let fences = fence_clearing(image, &[changed]);
         apply(image, &fences, &mut Delta::default()).unwrap();
         assert_eq!(&decide(image, ArchiveRequest { change: ArchiveChange::Clear, ..trim(0) }), expected, "{key}");
+    }
+}
+
+#[test]
+fn a_raised_retention_begins_no_epoch_for_a_whole_log() {
+    for (whole, fence_count) in [(None, 1), (Some(Whole { written_ms: 0, clean_end: 0 }), 0)] {
+        let image = &mut world(partition(&[1], &[1]));
+        let mut request = commit(0, 0, 0..10);
+        if let ArchiveChange::Commit(chain) = &mut request.change {
+            chain.whole = whole;
+        }
+        decide(image, request).unwrap();
+
+        let (resource, key) = (ConfigResource::all_brokers(), "log.retention.ms".into());
+        let raised = Record::ConfigChanged { resource, key, value: Some("-1".into()) };
+        assert_eq!(fence_clearing(image, &[raised]).len(), fence_count);
     }
 }

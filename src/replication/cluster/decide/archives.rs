@@ -101,14 +101,18 @@ pub(super) fn forget_notes(image: &MetadataImage, topic_id: Uuid) -> impl Iterat
 /// replicas evict again. A new leader epoch refuses a [`ArchiveChange::Clear`] that is still on its way. It also
 /// refuses a [`ArchiveChange::Trim`] by a retention that has been raised since.
 pub(super) fn fence_clearing(image: &MetadataImage, records: &[Record]) -> Vec<Record> {
-    let staying: Vec<&ConfigResource> = records.iter().filter_map(|record| may_stay_in_bucket(image, record)).collect();
+    let staying: Vec<_> = records.iter().filter_map(|record| may_stay_in_bucket(image, record)).collect();
     if staying.is_empty() {
         return Vec::new();
     }
 
-    let is_concerned = |id: &TopicIdPartition| {
+    let is_concerned = |id: &TopicIdPartition, chain: &Chain| {
         let name = image.topic_name(&id.topic_id);
-        staying.iter().any(|resource| resource.kind == ResourceKind::Broker || name == Some(&resource.name))
+        staying.iter().any(|(resource, key)| {
+            // A whole log has its retention on the disk. A new epoch would make the coordinators load theirs again.
+            let may_count = chain.whole.is_none() || !key.contains("retention");
+            may_count && (resource.kind == ResourceKind::Broker || name == Some(&resource.name))
+        })
     };
     let fence = |id: &TopicIdPartition| {
         let mut state = image.partition(id).filter(|state| state.has_leader())?.clone();
@@ -116,12 +120,12 @@ pub(super) fn fence_clearing(image: &MetadataImage, records: &[Record]) -> Vec<R
         state.partition_epoch += 1;
         Some(Record::PartitionChanged { topic_id: id.topic_id, partition: id.partition, state })
     };
-    let archived = image.archives().filter(|(id, archive)| archive.chain.is_some() && is_concerned(id));
+    let archived = image.archives().filter(|(id, archive)| archive.chain.is_some_and(|chain| is_concerned(id, &chain)));
     archived.filter_map(|(id, _)| fence(id)).collect()
 }
 
-/// The topic or broker, if this record may take back a reason for records to leave the bucket.
-fn may_stay_in_bucket<'a>(image: &MetadataImage, record: &'a Record) -> Option<&'a ConfigResource> {
+/// The topic or broker and the key, if this record may take back a reason for records to leave the bucket.
+fn may_stay_in_bucket<'a>(image: &MetadataImage, record: &'a Record) -> Option<(&'a ConfigResource, &'a str)> {
     let Record::ConfigChanged { resource, key, value } = record else { return None };
     let before = image.configs(resource).and_then(|configs| configs.get(key));
     let is_changed = before != value.as_ref();
@@ -138,7 +142,7 @@ fn may_stay_in_bucket<'a>(image: &MetadataImage, record: &'a Record) -> Option<&
         (ResourceKind::Topic, "remote.log.delete.on.disable") => !value.eq_ignore_ascii_case("true"),
         _ => false,
     };
-    (is_changed && takes_back).then_some(resource)
+    (is_changed && takes_back).then_some((resource, &**key))
 }
 
 /// A negative retention has no limit.
