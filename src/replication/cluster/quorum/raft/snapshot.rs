@@ -42,7 +42,7 @@ impl SnapshotDescription {
 pub struct VotersSince {
     /// The last entry that has changed any member.
     pub membership: Option<LogId>,
-    /// The last entry that has changed the voters. A later one, if that is not known.
+    /// The last entry that has changed the voters. A later one, if that is not known or a former voter has written more.
     pub entry: Option<LogId>,
 }
 

@@ -63,6 +63,16 @@ impl StateMachine {
         self.membership = next;
     }
 
+    /// A leader that has given up its vote may be elected once more, to commit that. It must not pass for a later one.
+    fn note_former_leader(&self, log_id: LogId) {
+        let mut voters = self.membership.voter_ids();
+        if let (Some(only_voter), None) = (voters.next(), voters.next())
+            && log_id.leader_id.node_id != only_voter
+        {
+            self.voters_since.send_modify(|since| since.entry = Some(log_id));
+        }
+    }
+
     fn restore(&mut self, meta: &SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
         let image = MetadataImage::from_bytes(bytes).map_err(io::Error::other)?;
         let delta = Delta::between(&self.publisher.image(), &image);
@@ -121,6 +131,7 @@ impl RaftStateMachine<QuorumTypes> for StateMachine {
                     applied
                 }
             };
+            self.note_former_leader(entry.log_id);
             self.last_applied = Some(entry.log_id);
             replies.extend(responder.map(|responder| (responder, reply)));
         }
