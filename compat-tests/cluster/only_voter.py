@@ -14,7 +14,7 @@ def test_a_snapshot_of_the_only_voter_loses_nothing_of_the_later_voters() -> Non
     """The upgrade from 0.2.0 is not finalised, so the metadata do not show that there are two histories."""
     with machines() as made:
         old = made.node(1, [1])
-        old.command = lambda properties: [released(VERSION_0_2), "serve", str(properties)]
+        old.program = released(VERSION_0_2)
         until("0.2.0 is ready", old.start().is_ready)
         create(old, "single", "1")
         write(old, "single", "before")
@@ -55,7 +55,7 @@ def test_a_snapshot_of_the_only_voter_loses_nothing_of_the_later_voters() -> Non
 def test_a_snapshot_from_before_the_upgrade_waits_for_the_later_voters_once_it_has_heard_them() -> None:
     with machines() as made:
         old = made.node(1, [1])
-        old.command = lambda properties: [released(VERSION_0_2), "serve", str(properties)]
+        old.program = released(VERSION_0_2)
         until("0.2.0 is ready", old.start().is_ready)
         with rolled_back(old):
             assert old.stop() == 0
