@@ -280,6 +280,29 @@ def test_disk_policy_first_deletes_what_share_groups_have_read() -> None:
         assert (start(node, "a"), start(node, "b")) == (0, 0)
 
 
+@Schedule(seconds=15)
+def test_disk_policy_knows_the_groups_of_other_brokers_without_the_right_to_describe_them() -> None:
+    """Kafka's brokers need only ClusterAction, so they often have no other right."""
+    authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    settings = {"authorizer.class.name": authorizer, "allow.everyone.if.no.acl.found": "true"}
+    with small_disk(DELETE | settings, outside=1) as cluster:
+        node = cluster.nodes[1]
+        for topic, replica in (("__consumer_offsets", "2"), ("consumed", "1"), ("shared", "1"), ("busy", "1")):
+            create(node, topic, replica)
+        for kind, topic in (("consumer-groups", "consumed"), ("share-groups", "shared")):
+            write(node, topic, range(10))
+            tool(kind, "--reset-offsets", "--group", topic, "--topic", topic, "--to-earliest", "--execute", node=node)
+        tool("acls", "--add", "--allow-principal", "User:ANONYMOUS", "--operation", "All", "--cluster", node=node)
+        tool("acls", "--add", "--deny-principal", "User:ANONYMOUS", "--operation", "Describe", "--group", "*", node=node)
+        # The tool cannot print its result any more.
+        tool("acls", "--add", "--deny-principal", "User:ANONYMOUS", "--operation", "Describe", "--cluster", node=node, check=False)
+        assert "consumed" not in tool("consumer-groups", "--list", node=cluster.nodes[2])
+
+        write(node, "busy", range(400))
+        assert start(node, "busy") > 0
+        assert (start(node, "consumed"), start(node, "shared")) == (0, 0)
+
+
 @Schedule(seconds=30)
 def test_disk_policy_remembers_a_group_whose_coordinator_is_offline() -> None:
     with small_disk(DELETE, outside=1) as cluster:

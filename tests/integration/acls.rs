@@ -3,7 +3,10 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest};
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use kafka_protocol::messages::{
+    CreateAclsRequest, DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeProducersRequest,
+};
 
 use crate::broker::{Embedded, Process};
 use crate::client::{Client, text, topic_name};
@@ -98,4 +101,28 @@ fn a_topic_that_is_being_created_cannot_be_deleted_without_the_right() {
             }
         });
     }
+}
+
+#[test]
+fn other_brokers_need_only_cluster_action_to_read_offsets_and_producers() {
+    let broker = Embedded::start(&[AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")]);
+    let mut admin = broker.client();
+    admin.create_topic("orders", 1, &[]);
+    let errors_of = |client_id: &str| {
+        let mut client = broker.client().named(client_id);
+        let topic = TopicRequest::default().with_name(topic_name("orders")).with_partition_indexes(vec![0]);
+        let producers = client.call(0, &DescribeProducersRequest::default().with_topics(vec![topic]));
+        [client.list_offset("orders", 0, -1).error_code, producers.topics[0].partitions[0].error_code]
+    };
+    let refused = [ResponseError::TopicAuthorizationFailed.code(); 2];
+
+    // A resource with an ACL is closed to all others.
+    assert_eq!(admin.call(VERSION, &create()).results[0].error_code, 0);
+    assert_eq!(errors_of("broker-2"), [0, 0]);
+    assert_eq!(errors_of("broker-service"), refused);
+
+    let cluster = 4;
+    let acl = create().creations.remove(0).with_resource_type(cluster).with_resource_name(text("kafka-cluster"));
+    assert_eq!(admin.call(VERSION, &CreateAclsRequest::default().with_creations(vec![acl])).results[0].error_code, 0);
+    assert_eq!(errors_of("broker-2"), refused);
 }

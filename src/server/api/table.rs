@@ -560,7 +560,7 @@ mod tests {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("api");
         for (file, handlers) in files {
             let source = fs::read_to_string(folder.join(file.replace("::", "/")).with_extension("rs")).unwrap();
-            let asks = source.matches("Access::of(").count();
+            let asks = source.matches("Access::of(").count() + source.matches("Access::to_read(").count();
             assert!(asks >= handlers, "{file}.rs lets everybody do everything");
         }
     }

@@ -30,7 +30,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Lis
             Err(error) => return response.with_error_code(error.code()),
         }
     };
-    let access = Access::of(broker, context);
+    let access = Access::to_read(broker, context);
     let sees_all = access.is_unlimited() || access.shows(Operation::Describe, Resource::Cluster);
     let shown = groups
         .into_iter()

@@ -35,7 +35,7 @@ pub async fn handle(
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     let require_stable = request.require_stable;
-    let access = Access::of(broker, context);
+    let access = Access::to_read(broker, context);
     if context.api_version < BATCHED_VERSION {
         let image = broker.cluster.image();
         let topics = request.topics.map(|topics| {

@@ -18,7 +18,7 @@ pub async fn handle(
     context: &RequestContext,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    let access = Access::of(broker, context);
+    let access = Access::to_read(broker, context);
     let mut response = DescribeProducersResponse::default();
     for topic in &request.topics {
         let mut answered = TopicResponse::default().with_name(topic.name.clone());

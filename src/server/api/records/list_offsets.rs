@@ -75,7 +75,7 @@ pub async fn handle(
             }
         }
     }
-    let access = Access::of(broker, context);
+    let access = Access::to_read(broker, context);
     let until = bucket_deadline(broker, &request);
     let mut searched = match broker.replicas.bucket() {
         Some(_) => Box::pin(search_together(broker, context, &request, until)).await,
@@ -139,7 +139,7 @@ async fn search_together<'a>(
     request: &'a ListOffsetsRequest,
     until: Instant,
 ) -> HashMap<(&'a str, i32), Result<Found, ResponseError>> {
-    let (access, mut searches) = (Access::of(broker, context), HashMap::new());
+    let (access, mut searches) = (Access::to_read(broker, context), HashMap::new());
     for topic in request.topics.iter().filter(|topic| access.allows(Operation::Describe, Resource::Topic(&topic.name)))
     {
         for wanted in topic.partitions.iter().filter(|one| one.timestamp >= 0 || one.timestamp == MAX_TIMESTAMP) {

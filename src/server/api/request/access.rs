@@ -139,6 +139,18 @@ impl<'a> Access<'a> {
         Self { context, rules }
     }
 
+    /// For requests by which brokers also read from each other. They may have only ClusterAction, which is enough in
+    /// Kafka. With that right they can copy any log, and so all that these requests show.
+    pub fn to_read(broker: &'a Broker, context: &'a RequestContext) -> Self {
+        let access = Self::of(broker, context);
+        // Other clients get the answer that Kafka gives.
+        let is_other_broker = !access.is_unlimited()
+            && context.client_id.strip_prefix("broker-").is_some_and(|id| id.parse::<u32>().is_ok())
+            && *context.connection.listener == *broker.config().listeners.inter_broker
+            && access.shows(Operation::ClusterAction, Resource::Cluster);
+        if is_other_broker { Self { context, rules: None } } else { access }
+    }
+
     /// How long a fetch may wait. It would still get records after its right was revoked.
     pub fn limit_wait(&self, wait: Duration) -> Duration {
         const LONGEST_WAIT: Duration = Duration::from_secs(30);

@@ -56,7 +56,7 @@ pub async fn describe(
     context: &RequestContext,
     request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
-    let access = Access::of(broker, context);
+    let access = Access::to_read(broker, context);
     let mut response = DescribeShareGroupOffsetsResponse::default();
     for group in repeats::limit(request.groups, |group| group.group_id.clone()) {
         let group_id = group.group_id.clone();
