@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from confluent_kafka import AcknowledgeType, Message, ShareConsumer
 from kit import LATEST, LIMIT_S, Site, Topic, same, says, value_of, why
-from nodes import Node, eventually
+from nodes import Node, eventually, tool
 from runner import Schedule
 from stores import FolderStore
 from test_other_readers import HEARTBEATS, LONG_LOCKS, member, take
@@ -89,6 +89,22 @@ def test_a_dead_letter_waits_for_the_replica_that_has_its_record(folder: FolderS
         with member(site, COPIES) as consumer:
             consumer.subscribe(["jobs"])
             eventually("the letter is written", lambda: not list(consumer.poll(timeout=0.2)) and letters.offset(LATEST))
+        check_letters(letters, [7])
+
+
+@Schedule(seconds=15)
+def test_a_dead_letter_waits_until_the_brokers_may_write_it(folder: FolderStore) -> None:
+    authorizer = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
+    right = ("--allow-principal", "User:ANONYMOUS", "--topic", "dlq.jobs", "--operation")
+    with Site(folder, HEARTBEATS | LONG_LOCKS | ONE_COORDINATOR | authorizer, outside=1) as site:
+        topic, letters = site.create("jobs", {}, replicas="1"), site.create("dlq.jobs", ENABLED, replicas="2")
+        topic.write([7])
+        with rejected_afterwards(site):
+            site.tool("acls", "--add", *right, "Read")
+            eventually("its leader knows the ACL", lambda: "dlq.jobs" in tool("acls", "--list", node=site.nodes[2]))
+        eventually("the letter is refused", lambda: "TopicAuthorizationFailed" in site.nodes[2].log)
+
+        site.tool("acls", "--add", *right, "Write")
         check_letters(letters, [7])
 
 

@@ -177,6 +177,9 @@ impl DeadLetters {
         let result = result.ok_or_else(|| Fault::Passing("its leader sent an empty answer".to_owned()))?;
         match ResponseError::try_from_code(result.error_code) {
             None => Ok(()),
+            Some(ResponseError::TopicAuthorizationFailed) => {
+                Err(Fault::Passing("the brokers' own principal needs the right Write on it".to_owned()))
+            }
             // The same batch would be corrupt again.
             Some(error) if error.is_retriable() && error != ResponseError::CorruptMessage => {
                 Err(Fault::Passing(error.to_string()))
