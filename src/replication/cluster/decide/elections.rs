@@ -98,7 +98,8 @@ pub fn elect(
             for topic in image.topics() {
                 let results = (0..topic.partition_count())
                     .map(|index| {
-                        (index, elect_one(electorate, &topic.name, Some(topic), index, election, &mut records))
+                        let elect = |()| elect_one(electorate, &topic.name, Some(topic), index, election, &mut records);
+                        (index, check_no_longer_log(electorate, topic, index, election).and_then(elect))
                     })
                     .filter(|(_, result)| {
                         !matches!(result, Err(ApiError { error: ResponseError::ElectionNotNeeded, .. }))
@@ -109,6 +110,24 @@ pub fn elect(
         }
     }
     Decision { records: electorate.with_rewinds(records), reply }
+}
+
+/// Whoever asks for all partitions gives up what absent replicas have. A running one may have more, and be mended soon.
+fn check_no_longer_log(
+    electorate: Electorate<'_>,
+    topic: &Topic,
+    index: i32,
+    election: Election,
+) -> Result<(), ApiError> {
+    let id = TopicIdPartition { topic_id: topic.id, partition: index };
+    let longer = (election == Election::Unclean).then(|| electorate.ends.longer_damaged(electorate.image, &id));
+    let Some(broker) = longer.flatten() else { return Ok(()) };
+
+    let why = format!(
+        "Broker {broker} has most records, but is damaged. Try again when it is mended. To drop its newest records, \
+         name this partition with --topic and --partition."
+    );
+    Err(ApiError::new(ResponseError::EligibleLeadersNotAvailable, why))
 }
 
 fn elect_one(
@@ -165,12 +184,13 @@ pub fn elect_unclean(
     let topics = image.topics().filter(|topic| leaderless(topic) && allows(topic));
     // A partial copy that the balancer was adding must not cause an election that would not be held without it.
     let is_orphan = |topic: &Topic, partition, state: &PartitionState| {
-        let target = image.balancer_move(&TopicIdPartition { topic_id: topic.id, partition }).and_then(|one| one.to);
+        let id = TopicIdPartition { topic_id: topic.id, partition };
+        let target = image.balancer_move(&id).and_then(|one| one.to);
         let is_arriving = |id: &BrokerId| target == Some(*id) && state.adding().contains(id);
         // After a restore, the broker that starts first may have only an old copy.
-        let is_restoring = image.absent_since_restore().next().is_some()
-            && image.awaits_resumption(&TopicIdPartition { topic_id: topic.id, partition });
-        !state.has_leader() && !is_restoring && state.replicas.iter().any(|id| image.is_active(*id) && !is_arriving(id))
+        let is_restoring = image.absent_since_restore().next().is_some() && image.awaits_resumption(&id);
+        let has_candidate = state.replicas.iter().any(|id| image.is_active(*id) && !is_arriving(id));
+        !state.has_leader() && !is_restoring && has_candidate && ends.longer_damaged(image, &id).is_none()
     };
     elect_where(Electorate { image, ends }, topics, Election::Unclean, is_orphan, most)
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use super::super::brokers::{fence, unfence, unregister};
 use super::super::configs::{ConfigChange, ConfigOp, incremental_alter};
-use super::super::elections::{Election, balance, elect, elect_compared, elect_complete};
+use super::super::elections::{Election, balance, elect, elect_compared, elect_complete, elect_unclean};
 use super::super::isr_tests::{FIRST, partition, world};
 use super::super::losses::{self, Losses};
 use super::super::reassignments::{self, Permissions, Reassignment};
@@ -355,7 +355,8 @@ fn no_log_is_elected_unasked_while_another_goes_further() {
     for doubtful in [ReplicaEnd { gap: Some(10), ..longer }, ReplicaEnd { committed: 70, ..longer }] {
         ends.note(1, 10, &[doubtful]);
         assert_eq!((compared(&image, &ends), elect_complete(&image, &ends, 9).reply), (NO_LEADER, 0));
-        assert_eq!(leader(&image, &elect(&image, Election::Unclean, None, &ends).records), 2);
+        let named = [(image.topic_name(&FIRST.topic_id).unwrap().to_string(), vec![FIRST.partition])];
+        assert_eq!(leader(&image, &elect(&image, Election::Unclean, Some(&named), &ends).records), 2);
     }
 
     ends.note(1, 10, &[longer]);
@@ -373,6 +374,10 @@ fn a_damaged_log_is_waited_for_unless_its_tail_was_never_committed() {
         let last = Some((3, 95));
         ends.note(1, 10, &[ReplicaEnd { id: FIRST, leader_epoch: 5, last, is_synced: true, gap: Some(10), committed }]);
         assert_eq!(ends.longer_damaged(&image, &FIRST), awaited);
+
+        let expected = if awaited.is_some() { NO_LEADER } else { 2 };
+        assert_eq!(leader(&image, &elect(&image, Election::Unclean, None, &ends).records), expected);
+        assert_eq!(leader(&image, &elect_unclean(&image, &ends, |_| true, 9).records), expected);
     }
 }
 
