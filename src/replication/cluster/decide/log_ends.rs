@@ -43,8 +43,11 @@ impl ReplicaEnd {
 
     /// Whether the other one has nothing that is missing here. It may have begun to copy everything again.
     fn covers(&self, other: &Self) -> bool {
-        let (Some(gap), Some((_, end_offset))) = (self.gap, other.last) else { return false };
-        other.gap.is_none() && end_offset <= gap && other.last <= self.last
+        let (Some(gap), Some((_, own_end)), Some((_, other_end))) = (self.gap, self.last, other.last) else {
+            return false;
+        };
+        // A longer log of an older epoch has a discarded tail. A repair leaves a gap at the very end.
+        other.gap.is_none() && other_end.min(own_end) <= gap && other.last <= self.last
     }
 
     /// Whether its newest records were never committed, although their epoch is newer than all that the last leader has. That one synced each record, so it

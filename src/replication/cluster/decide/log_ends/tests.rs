@@ -364,6 +364,18 @@ fn no_log_is_elected_unasked_while_another_goes_further() {
 }
 
 #[test]
+fn a_log_that_may_lack_its_end_beats_the_longer_tail_of_an_older_epoch() {
+    let image = last_leader_is_back(&[1, 2, 3], 7);
+    let mut ends = LogEnds::default();
+    tell(&mut ends, &image, 1, Some((2, 120)), false);
+    let last = Some((3, 100));
+    let repaired = ReplicaEnd { id: FIRST, leader_epoch: 5, last, is_synced: false, gap: Some(100), committed: 100 };
+    ends.note(2, image.broker(2).unwrap().epoch, &[repaired]);
+
+    assert_eq!(leader(&image, &elect(&image, Election::Unclean, None, &ends).records), 2);
+}
+
+#[test]
 fn a_damaged_log_is_waited_for_unless_its_tail_was_never_committed() {
     let image = last_leader_is_back(&[1, 2, 3], 7);
     let mut ends = LogEnds::default();
