@@ -4,7 +4,7 @@
 //! Internal topics get the replicas that they lack (`decide/growth.rs`).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -16,7 +16,8 @@ use crate::cluster::decide::growth::{self, Hosts};
 use crate::cluster::decide::log_ends::{LogEnds, Undecided};
 use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::{Decision, MetadataImage, Topic};
-use crate::types::BrokerId;
+use crate::types::log_limit::LogLimit;
+use crate::types::{BrokerId, TopicIdPartition};
 
 /// Elections in one log entry, as in Kafka.
 const MOST_ELECTIONS: usize = 1000;
@@ -56,7 +57,14 @@ struct Wait {
     is_logged: bool,
     /// This cause shows only when the last broker has come.
     is_contest_logged: bool,
-    is_damage_logged: bool,
+}
+
+fn warn_of_longer_log(image: &MetadataImage, id: &TopicIdPartition, broker: BrokerId) {
+    static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
+    if LOG_LIMIT.pass(id).is_some() {
+        let topic = image.topic_name(&id.topic_id).map_or("", |name| &**name);
+        tracing::warn!(topic, partition = id.partition, "{}", elections::awaits_mending(broker));
+    }
 }
 
 pub struct Balancer {
@@ -154,7 +162,6 @@ impl Balancer {
                 since: Instant::now(),
                 is_logged: false,
                 is_contest_logged: false,
-                is_damage_logged: false,
             });
             if wait.since.elapsed() >= WARN_AFTER && !wait.is_contest_logged {
                 let silent = ends.silent(image, &partition.id);
@@ -177,16 +184,7 @@ impl Balancer {
                         given_up.extend(ends.silent(image, &partition.id));
                         overdue.insert(partition);
                     }
-                    Some(broker) if !wait.is_damage_logged => {
-                        wait.is_damage_logged = true;
-                        tracing::warn!(
-                            topic = image.topic_name(&partition.id.topic_id).map_or("", |name| &**name),
-                            partition = partition.id.partition,
-                            broker,
-                            "a partition waits beyond ottla.recovery.wait.ms, because its longest log is damaged. That broker's log says what the mending needs. An unclean election would drop its newest records"
-                        );
-                    }
-                    Some(_) => {}
+                    Some(broker) => warn_of_longer_log(image, &partition.id, broker),
                 }
             }
             waits.insert(partition, wait);
@@ -221,7 +219,16 @@ impl Balancer {
         let elect = move |image: &MetadataImage, ends: &LogEnds| {
             elections::elect_unclean(image, ends, |topic| allows(image, topic), MOST_ELECTIONS)
         };
-        if elect(image, &self.orphans.now()).reply > 0 {
+        let ends = self.orphans.now();
+        for id in ends.with_gaps() {
+            if image.topic_by_id(&id.topic_id).is_some_and(|topic| allows(image, topic))
+                && let Some(broker) = ends.longer_damaged(image, &id)
+            {
+                warn_of_longer_log(image, &id, broker);
+            }
+        }
+
+        if elect(image, &ends).reply > 0 {
             let ends = self.orphans.settled(|| self.publisher.image(), allows).await;
             self.repeat("elected although they may lack records", move |image| elect(image, &ends)).await;
         }

@@ -121,13 +121,17 @@ fn check_no_longer_log(
 ) -> Result<(), ApiError> {
     let id = TopicIdPartition { topic_id: topic.id, partition: index };
     let longer = (election == Election::Unclean).then(|| electorate.ends.longer_damaged(electorate.image, &id));
-    let Some(broker) = longer.flatten() else { return Ok(()) };
+    let refusal = |broker| ApiError::new(ResponseError::EligibleLeadersNotAvailable, awaits_mending(broker));
+    longer.flatten().map(refusal).map_or(Ok(()), Err)
+}
 
-    let why = format!(
-        "Broker {broker} has most records, but is damaged. Try again when it is mended. To drop its newest records, \
-         name this partition with --topic and --partition."
-    );
-    Err(ApiError::new(ResponseError::EligibleLeadersNotAvailable, why))
+/// For [`LogEnds::longer_damaged`].
+pub fn awaits_mending(broker: BrokerId) -> String {
+    format!(
+        "The partition waits for broker {broker}, which has most records, but is damaged. Its log says what the mending \
+         needs, such as `ottla cluster unregister --force` for a broker that is gone for good. To drop its newest \
+         records instead, name this partition in an unclean election."
+    )
 }
 
 fn elect_one(

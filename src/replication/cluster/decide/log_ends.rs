@@ -361,6 +361,11 @@ impl LogEnds {
         is_contested || is_surpassed || !self.silent(image, id).is_empty()
     }
 
+    /// The partitions of which a broker has told a gap.
+    pub fn with_gaps(&self) -> impl Iterator<Item = TopicIdPartition> {
+        self.0.values().flat_map(|told| told.ends.values()).filter(|end| end.gap.is_some()).map(|end| end.id)
+    }
+
     /// An active replica that goes further than the best one, and must be mended before it can lead.
     pub fn longer_damaged(&self, image: &MetadataImage, id: &TopicIdPartition) -> Option<BrokerId> {
         #[cfg(any(test, feature = "testing"))]
