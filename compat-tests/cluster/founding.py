@@ -12,7 +12,6 @@ from collections.abc import Iterator
 
 from losses import RECORDS, create, read, write
 from nodes import CLUSTER_ID, OTTLA, Cluster, Node, eventually, free_ports, tool, until
-from releases import AnyNode
 from replication import in_sync
 from runner import Schedule
 
@@ -27,7 +26,7 @@ class Machines:
         self.controllers = dict(enumerate(ports[count:], 1))
         self.nodes: dict[int, Node] = {}
 
-    def node(self, number: int, servers: list[int], **settings: object) -> AnyNode:
+    def node(self, number: int, servers: list[int], **settings: object) -> Node:
         """A node that looks for the controllers of these nodes."""
         own = {
             "node.id": number,
@@ -39,8 +38,8 @@ class Machines:
             "metrics.address": "",
             **{key.replace("_", "."): value for key, value in settings.items()},
         }
-        node = self.nodes[number] = AnyNode(number, self.clients[number], own, self.folder / f"node-{number}")
-        return node
+        self.nodes[number] = Node(number, self.clients[number], own, self.folder / f"node-{number}")
+        return self.nodes[number]
 
     def start(self, number: int, servers: list[int]) -> Node:
         node = self.node(number, servers).start()

@@ -1,21 +1,26 @@
 """The first node goes back to a disk snapshot from the time when it was the only voter."""
 
-from founding import machines, topics, until_all_vote
+from founding import Machines, machines, topics, until_all_vote
 from losses import RECORDS, create, log_dirs, read, write
-from nodes import eventually, tool, until
-from releases import VERSION_0_2, released
+from nodes import Node, eventually, tool, until
+from releases import VERSION_0_2, of, released
 from replication import in_sync
 from runner import Schedule
 from snapshots import rolled_back
+
+
+def start_old_node(made: Machines) -> Node:
+    node = made.node(1, [1])
+    old = made.nodes[1] = of(released(VERSION_0_2))(1, node.port, node.settings, node.folder)
+    until("0.2.0 is ready", old.start().is_ready)
+    return old
 
 
 @Schedule(seconds=20)
 def test_a_snapshot_of_the_only_voter_loses_nothing_of_the_later_voters() -> None:
     """The upgrade from 0.2.0 is not finalised, so the metadata do not show that there are two histories."""
     with machines() as made:
-        old = made.node(1, [1])
-        old.program = released(VERSION_0_2)
-        until("0.2.0 is ready", old.start().is_ready)
+        old = start_old_node(made)
         create(old, "single", "1")
         write(old, "single", "before")
         assert old.stop() == 0
@@ -54,9 +59,7 @@ def test_a_snapshot_of_the_only_voter_loses_nothing_of_the_later_voters() -> Non
 
 def test_a_snapshot_from_before_the_upgrade_waits_for_the_later_voters_once_it_has_heard_them() -> None:
     with machines() as made:
-        old = made.node(1, [1])
-        old.program = released(VERSION_0_2)
-        until("0.2.0 is ready", old.start().is_ready)
+        old = start_old_node(made)
         with rolled_back(old):
             assert old.stop() == 0
             first, second, third = (made.start(number, [1]) for number in (1, 2, 3))
