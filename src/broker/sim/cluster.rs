@@ -633,8 +633,12 @@ impl World {
     }
 
     async fn heal(&mut self) {
+        self.heal_within(HEALS_WITHIN).await;
+    }
+
+    async fn heal_within(&mut self, limit: Duration) {
         self.end_faults().await;
-        let deadline = Instant::now() + HEALS_WITHIN;
+        let deadline = Instant::now() + limit;
         self.check();
         while !self.is_healed() {
             if Instant::now() >= deadline {
@@ -662,7 +666,7 @@ impl World {
                         process.cluster.quorum_status()
                     ));
                 }
-                panic!("does not heal within {HEALS_WITHIN:?}: {told:#?} {:#?}", self.seen.lock().events);
+                panic!("does not heal within {limit:?}: {told:#?} {:#?}", self.seen.lock().events);
             }
             sleep(Duration::from_millis(50)).await;
             self.check();
