@@ -63,7 +63,7 @@ fn warn_of_longer_log(image: &MetadataImage, id: &TopicIdPartition, broker: Brok
     static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
     if LOG_LIMIT.pass(id).is_some() {
         let topic = image.topic_name(&id.topic_id).map_or("", |name| &**name);
-        tracing::warn!(topic, partition = id.partition, "{}", elections::awaits_mending(broker));
+        tracing::warn!(topic, partition = id.partition, "{}", elections::mending_advice(broker));
     }
 }
 

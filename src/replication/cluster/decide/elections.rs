@@ -97,10 +97,7 @@ pub fn elect(
         None => {
             for topic in image.topics() {
                 let results = (0..topic.partition_count())
-                    .map(|index| {
-                        let elect = |()| elect_one(electorate, &topic.name, Some(topic), index, election, &mut records);
-                        (index, check_no_longer_log(electorate, topic, index, election).and_then(elect))
-                    })
+                    .map(|index| (index, elect_unnamed(electorate, topic, index, election, &mut records)))
                     .filter(|(_, result)| {
                         !matches!(result, Err(ApiError { error: ResponseError::ElectionNotNeeded, .. }))
                     })
@@ -112,21 +109,25 @@ pub fn elect(
     Decision { records: electorate.with_rewinds(records), reply }
 }
 
-/// Whoever asks for all partitions gives up what absent replicas have. A running one may have more, and be mended soon.
-fn check_no_longer_log(
+/// For a request that names no partition. It gives up only the records of absent replicas, not those of a damaged one that runs.
+fn elect_unnamed(
     electorate: Electorate<'_>,
     topic: &Topic,
     index: i32,
     election: Election,
+    records: &mut Vec<Record>,
 ) -> Result<(), ApiError> {
     let id = TopicIdPartition { topic_id: topic.id, partition: index };
-    let longer = (election == Election::Unclean).then(|| electorate.ends.longer_damaged(electorate.image, &id));
-    let refusal = |broker| ApiError::new(ResponseError::EligibleLeadersNotAvailable, awaits_mending(broker));
-    longer.flatten().map(refusal).map_or(Ok(()), Err)
+    if election == Election::Unclean
+        && let Some(broker) = electorate.ends.longer_damaged(electorate.image, &id)
+    {
+        return Err(ApiError::new(ResponseError::EligibleLeadersNotAvailable, mending_advice(broker)));
+    }
+    elect_one(electorate, &topic.name, Some(topic), index, election, records)
 }
 
-/// For [`LogEnds::longer_damaged`].
-pub fn awaits_mending(broker: BrokerId) -> String {
+/// Tells an operator why the partition waits for this broker ([`LogEnds::longer_damaged`]), and what ends that.
+pub fn mending_advice(broker: BrokerId) -> String {
     format!(
         "The partition waits for broker {broker}, which has most records, but is damaged. Its log says what the mending \
          needs, such as `ottla cluster unregister --force` for a broker that is gone for good. To drop its newest \
