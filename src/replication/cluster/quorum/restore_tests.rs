@@ -498,9 +498,8 @@ async fn a_disk_snapshot_from_before_the_cluster_grew_stops_and_then_joins() {
     assert_eq!(quorum.topics().await, set(&["newer"]));
 }
 
-/// The snapshot is of node 1, from the time when it knew the others as its learners.
-async fn grown_after_snapshot() -> (Quorum, Saved) {
-    let quorum = Quorum::new(3, 1);
+/// Node 1 knows the others as its learners.
+async fn with_learners(quorum: Quorum) -> (Quorum, Saved) {
     quorum.up_alone(1).await;
     quorum.all_join().await;
     quorum.register_brokers(&quorum.node(1)).await;
@@ -508,7 +507,14 @@ async fn grown_after_snapshot() -> (Quorum, Saved) {
         quorum.up_with_servers(node, &[1]).await;
     }
     sleep(WITNESSED).await;
+
     let saved = quorum.snapshot_of_disk(1);
+    (quorum, saved)
+}
+
+/// The snapshot is of node 1, from the time when it knew the others as its learners.
+async fn grown_after_snapshot() -> (Quorum, Saved) {
+    let (quorum, saved) = with_learners(Quorum::new(3, 1)).await;
     super::founding_tests::give_votes(&quorum.node(1)).await;
     quorum.make("newer").await;
     sleep(WITNESSED).await;

@@ -1,6 +1,6 @@
 //! The only voter goes back to a disk snapshot, and goes on for a while before it hears the later voters.
 
-use super::{PATIENCE, Quorum, Saved, WITNESSED, grown_after_snapshot, set};
+use super::{PATIENCE, Quorum, WITNESSED, grown_after_snapshot, set, with_learners};
 use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION};
 use crate::cluster::quorum::founding_tests::give_votes;
 use crate::cluster::quorum::restored::{Backup, TERM_JUMP};
@@ -121,20 +121,6 @@ async fn it_stops_although_it_has_purged_its_log_or_changed_its_members() {
         failures.extend(return_after(unheard).await.err().map(|why| format!("{unheard:?}: {why}")));
     }
     assert!(failures.is_empty(), "{failures:#?}");
-}
-
-/// Node 1 knows the others as its learners.
-async fn with_learners(quorum: Quorum) -> (Quorum, Saved) {
-    quorum.up_alone(1).await;
-    quorum.all_join().await;
-    quorum.register_brokers(&quorum.node(1)).await;
-    for node in [2, 3] {
-        quorum.up_with_servers(node, &[1]).await;
-    }
-    sleep(WITNESSED).await;
-
-    let saved = quorum.snapshot_of_disk(1);
-    (quorum, saved)
 }
 
 /// Both histories have a start of node 1, so they use the same term.
