@@ -115,6 +115,30 @@ def test_a_removal_does_not_wait_for_the_delay_of_a_second_copy() -> None:
         assert read(controller, "records", "before") == RECORDS
 
 
+@Schedule(seconds=10)
+def test_a_dead_nodes_partition_goes_on_from_a_former_replica() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, dead, former = cluster.nodes.values()
+        create(controller, "records", "3:2")
+        write(controller, "records", "before")
+        assert former.stop() == 0
+        reassign(controller, "--execute", [2])
+        until_described(controller, r"\tReplicas: 2\t")
+        write(controller, "records", "after")
+        dead.kill()
+        until_down(controller, dead)
+        cluster.restart(former)
+
+        def dry_run() -> str:
+            return tool("nodes", "remove", 2, "--lose-records", "--dry-run", node=controller)
+
+        eventually("the former replica is reported", lambda: "will go on from former replicas" in dry_run(), 30)
+        tool("nodes", "remove", 2, "--lose-records", "--wait", node=controller)
+        until_described(controller, r"\tLeader: 3\t")
+        write(controller, "records", "later")
+        assert [read(controller, "records", name) for name in ("before", "after", "later")] == [RECORDS, 0, RECORDS]
+
+
 def until_reported(controller: Node) -> None:
     eventually("it is reported", lambda: "a broker has reported that it may have the last copy" in controller.log, 30)
 

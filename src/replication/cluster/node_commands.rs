@@ -109,14 +109,14 @@ impl Cluster {
         let image = voter.image();
         let quorum = voter.quorum_view(config);
         let min_in_sync = default_min_in_sync(config);
-        let trial = nodes::change(&image, &quorum, &change, min_in_sync);
+        let reports = voter.observations.lock().stray_reports(&image);
+        let trial = nodes::change(&image, &quorum, &reports, &change, min_in_sync);
         let mut preview = match has_plan {
             true => may_block(|| nodes::preview(&image, &voter.facts(&image, config), trial, bytes_per_s(config))),
             false => trial.reply,
         };
         preview.warnings.extend(policy_warning(&image, config, &change));
         if !preview.refusals.is_empty() {
-            let reports = voter.observations.lock().stray_reports(&image);
             preview.warnings.extend(nodes::last_copies(&image, &reports, &change));
         }
         if dry_run || !preview.refusals.is_empty() {
@@ -129,7 +129,7 @@ impl Cluster {
             if has_plan && marked(newest) != marked(&image) {
                 return Decision::unchanged(None);
             }
-            let Decision { records, reply } = nodes::change(newest, &quorum, &change, min_in_sync);
+            let Decision { records, reply } = nodes::change(newest, &quorum, &reports, &change, min_in_sync);
             Decision { records, reply: Some(reply) }
         };
         let verdict = self.propose(decide).await?.ok_or(ClusterError::Superseded)?;

@@ -190,7 +190,7 @@ impl Model {
     }
 
     fn command(&mut self, change: NodesChange) -> Verdict {
-        let decision = nodes::change(&self.image, &self.quorum, &change, 1);
+        let decision = nodes::change(&self.image, &self.quorum, &self.facts().strays, &change, 1);
         let records = decision.records.clone();
         let verdict = nodes::preview(&self.image, &self.facts(), decision, GB);
         if verdict.refusals.is_empty() {

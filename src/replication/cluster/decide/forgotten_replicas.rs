@@ -81,16 +81,7 @@ pub fn add(image: &MetadataImage, holder: BrokerId, copies: &[TopicIdPartition])
         }
 
         state.replicas.push(holder);
-        state.isr.clear();
-        state.leader = NO_LEADER;
-        state.leader_epoch += 1;
-        state.partition_epoch += 1;
-
-        // The comparison begins when this broker has told what it has, even if all others have nothing.
-        let rare = state.rare.get_or_insert_default();
-        rare.eligible_leader_replicas.clear();
-        rare.last_known_elr = Replicas::from([holder]);
-        Some(Record::PartitionChanged { topic_id: id.topic_id, partition: id.partition, state })
+        Some(compare_logs(*id, state, holder))
     };
     let mut records: Vec<Record> = copies.iter().filter_map(add_one).collect();
 
@@ -99,4 +90,18 @@ pub fn add(image: &MetadataImage, holder: BrokerId, copies: &[TopicIdPartition])
         records.push(BalanceChange::Mark { id: holder, mark: Some(NodeMark::Leaving(Consent::default())) }.into());
     }
     Decision { records, reply: () }
+}
+
+/// Leaves the next leader to a comparison of the logs. It begins when `holder` has told what it has, even if all others
+/// have nothing.
+pub(super) fn compare_logs(id: TopicIdPartition, mut state: PartitionState, holder: BrokerId) -> Record {
+    state.isr.clear();
+    state.leader = NO_LEADER;
+    state.leader_epoch += 1;
+    state.partition_epoch += 1;
+
+    let rare = state.rare.get_or_insert_default();
+    rare.eligible_leader_replicas.clear();
+    rare.last_known_elr = Replicas::from([holder]);
+    Record::PartitionChanged { topic_id: id.topic_id, partition: id.partition, state }
 }

@@ -17,6 +17,7 @@ mod elr_tests;
 pub mod features;
 pub mod forgotten_epochs;
 pub mod forgotten_replicas;
+mod given_up;
 pub mod growth;
 #[cfg(test)]
 mod growth_tests;

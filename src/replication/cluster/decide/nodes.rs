@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::placement::usable_brokers;
-use super::plan::obstacles::{Cause, name_partitions};
+use super::plan::obstacles::Cause;
 use super::plan::{Facts, plan, summary};
 use super::restarts::{self, QuorumView, unknown_node};
 use super::strays::{self, StrayReports};
-use super::{Decision, brokers, forgotten_replicas, growth, moves};
+use super::{Decision, brokers, forgotten_replicas, given_up, growth};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::balance::{BALANCE_ENABLE, BalanceChange, NodeMark, WantedFactor};
-use crate::cluster::metadata::change::{Election, PartitionChange};
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::{ConfigResource, Record};
@@ -41,6 +40,7 @@ pub fn may_switch_on_unasked(image: &MetadataImage) -> bool {
 pub fn change(
     image: &MetadataImage,
     quorum: &QuorumView,
+    reports: &StrayReports,
     change: &NodesChange,
     default_min_in_sync: usize,
 ) -> Decision<Verdict> {
@@ -55,9 +55,9 @@ pub fn change(
         NodesChange::Pin { topics } => pins(image, topics, true),
         NodesChange::Unpin { topics } => pins(image, topics, false).map(|unpinned| [unpinned, super::vacated::end_all(image, warnings)].concat()),
         NodesChange::Remove { id, .. } | NodesChange::CancelRemoval { id } if !quorum.knows(image, *id) => Err(unknown_node(*id)),
-        NodesChange::Remove { id, consent } => remove(image, quorum, &BTreeSet::from([*id]), *consent, warnings),
+        NodesChange::Remove { id, consent } => remove(image, quorum, reports, &BTreeSet::from([*id]), *consent, warnings),
         NodesChange::CancelRemoval { id } => Ok(vec![BalanceChange::Mark { id: *id, mark: None }.into()]),
-        NodesChange::Resize { nodes, consent } => resize(image, quorum, *nodes, *consent, warnings),
+        NodesChange::Resize { nodes, consent } => resize(image, quorum, reports, *nodes, *consent, warnings),
         NodesChange::Hold { id, duration_ms } => return restarts::hold(image, quorum, *id, *duration_ms, default_min_in_sync),
         NodesChange::ReleaseHold { id } => Ok(vec![BalanceChange::Hold { id: *id, hold: None }.into()]),
         NodesChange::ReplicationFactor { topic, replicas } => set_factor(image, topic, *replicas),
@@ -181,6 +181,7 @@ fn set_factor(image: &MetadataImage, name: &str, replicas: u16) -> Refusable<Vec
 fn resize(
     image: &MetadataImage,
     quorum: &QuorumView,
+    reports: &StrayReports,
     nodes: BrokerId,
     consent: Consent,
     warnings: &mut Vec<String>,
@@ -195,13 +196,14 @@ fn resize(
     apply(&mut after, &records, &mut Delta::default()).map_err(|error| error.to_string())?;
 
     let all = image.brokers_and_hosts().into_iter().chain(quorum.members.iter().copied());
-    records.extend(remove(&after, quorum, &all.filter(|id| *id > nodes).collect(), consent, warnings)?);
+    records.extend(remove(&after, quorum, reports, &all.filter(|id| *id > nodes).collect(), consent, warnings)?);
     Ok(records)
 }
 
 fn remove(
     image: &MetadataImage,
     quorum: &QuorumView,
+    reports: &StrayReports,
     ids: &BTreeSet<BrokerId>,
     consent: Consent,
     warnings: &mut Vec<String>,
@@ -244,7 +246,7 @@ fn remove(
         records.extend(remember_factors(image, image.brokers().filter(|broker| stays(broker.id)).count()));
     }
     if consent.lose_records {
-        records.extend(start_empty(image, ids, warnings));
+        records.extend(given_up::replace_replicas(image, reports, ids, warnings));
     }
     Ok(records)
 }
@@ -261,43 +263,6 @@ fn remember_factors(image: &MetadataImage, brokers: usize) -> Vec<Record> {
         (!grows_anyway).then(|| Record::from(BalanceChange::Factor { topic_id: topic.id, wanted }))
     };
     image.topics().filter_map(|topic| remember(topic)).collect()
-}
-
-/// Gives empty replicas to partitions whose brokers are all down and given up. This happens only at the moment of the
-/// command: a leaving node that fails later must not cost records that nobody was told about.
-fn start_empty(image: &MetadataImage, ids: &BTreeSet<BrokerId>, warnings: &mut Vec<String>) -> Vec<Record> {
-    let is_given_up = |id: &BrokerId| {
-        let was_given_up = matches!(image.node_mark(*id), Some(NodeMark::Leaving(consent)) if consent.lose_records);
-        !image.is_active(*id) && (ids.contains(id) || was_given_up)
-    };
-    let usable = usable_brokers(image).into_iter().map(|broker| broker.id);
-    let mut targets: Vec<BrokerId> = usable.filter(|id| image.is_active(*id) && !ids.contains(id)).collect();
-
-    let mut records = Vec::new();
-    let mut lost = Vec::new();
-    for (id, state) in image.topics().flat_map(|topic| topic.partitions_by_id()) {
-        let is_lost =
-            state.replicas.iter().all(is_given_up) && state.replicas.iter().any(|broker| ids.contains(broker));
-        if !is_lost || targets.is_empty() {
-            continue;
-        }
-
-        let factor = state.replicas.len().saturating_sub(state.removing().len()).max(1);
-        let mut change = PartitionChange::new(state);
-        change.replicas = targets.iter().copied().take(factor).collect();
-        change.isr.clear();
-        change.adding.clear();
-        change.removing.clear();
-        records.extend(moves::finish(image, id, change, Election::Unclean));
-        targets.rotate_left(1);
-        lost.push(id);
-    }
-    records.extend(super::rewinds::after_changes(image, &records, |_| false));
-
-    if !lost.is_empty() {
-        warnings.push(format!("{} will lose all records that are not in a bucket.", name_partitions(image, &lost)));
-    }
-    records
 }
 
 /// Unregisters the leaving nodes that have no replicas, no vote and no last copy any more. The reply names them.

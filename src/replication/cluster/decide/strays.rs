@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::plan::obstacles::name_partitions;
 use crate::cluster::metadata::balance::{BalanceChange, NodeMark, StrayCheck};
 use crate::cluster::metadata::image::MetadataImage;
-use crate::cluster::metadata::record::Record;
+use crate::cluster::metadata::record::{Record, Replicas};
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// A broker that stops during its removal has this time to come back and check its strays.
@@ -78,6 +78,17 @@ impl StrayReports {
     fn current(&self, image: &MetadataImage, id: BrokerId) -> Option<&StrayReport> {
         let broker = image.broker(id).filter(|broker| broker.is_active())?;
         self.by_broker.get(&id).map(|report| &**report).filter(|report| report.broker_epoch == broker.epoch)
+    }
+
+    /// The running brokers whose stray of a partition may be a last copy. No list is empty.
+    pub(super) fn holders(&self, image: &MetadataImage) -> BTreeMap<TopicIdPartition, Replicas> {
+        let mut holders: BTreeMap<TopicIdPartition, Replicas> = BTreeMap::new();
+        for broker in self.by_broker.keys().copied() {
+            for (id, _) in self.current(image, broker).into_iter().flat_map(|report| &report.doubts) {
+                holders.entry(*id).or_default().push(broker);
+            }
+        }
+        holders
     }
 
     /// Whether the broker has said that it has no replicas and no last copy.

@@ -1,12 +1,12 @@
 //! Removals, pins, growth and restarts.
 
 use super::*;
-use crate::cluster::ApiError;
 use crate::cluster::controller::drops::{DropCheck, RefusedDrops};
-use crate::cluster::decide::log_ends::LogEnds;
+use crate::cluster::decide::log_ends::{LogEnds, ReplicaEnd};
 use crate::cluster::decide::reassignments::{Permissions, Reassignment, alter};
 use crate::cluster::decide::{elections, restarts, vacated};
 use crate::cluster::metadata::balance::BALANCE_ENABLE;
+use crate::cluster::{ApiError, NO_LEADER};
 
 const NOTHING: Consent = Consent { fewer_replicas: false, lose_records: false };
 const FEWER: Consent = Consent { fewer_replicas: true, ..NOTHING };
@@ -129,6 +129,30 @@ fn the_only_copy_on_a_dead_broker_is_given_up_only_on_request() {
     model.settle();
     assert!(model.image.partition(&only).unwrap().has_leader());
     assert_eq!(model.image.node_mark(4), Some(NodeMark::Removed));
+}
+
+#[test]
+fn a_partition_of_a_dead_broker_goes_on_from_the_longest_former_replica() {
+    let mut model = Model::new(1, 4);
+    let id = model.assign_topic(1, &[4], GB);
+    model.kill_for_good(4);
+    model.strays.insert(2, model.report(2, &[(id, Doubt::NoLeader)]));
+    model.strays.insert(3, model.report(3, &[(id, Doubt::Unchecked)]));
+
+    let said = model.command(NodesChange::Remove { id: 4, consent: LOSE }).warnings.concat();
+    assert!(said.contains("1 partition of t0 will go on from former replicas"), "{said}");
+    assert_eq!(model.replicas(id), [2, 3]);
+    let leader_epoch = model.image.partition(&id).unwrap().leader_epoch;
+    assert_eq!(model.image.rewound_in(&id), Some(leader_epoch));
+
+    let mut ends = LogEnds::default();
+    for (broker, end_offset, leader) in [(2, 10, NO_LEADER), (3, 20, 3)] {
+        let last = Some((0, end_offset));
+        let end = ReplicaEnd { id, leader_epoch, last, is_synced: true, gap: None, committed: end_offset };
+        ends.note(broker, model.image.broker(broker).unwrap().epoch, &[end]);
+        model.apply(&elections::elect_compared(&model.image, &ends, &Default::default(), 10).records);
+        assert_eq!(model.image.partition(&id).unwrap().leader, leader);
+    }
 }
 
 #[test]
