@@ -120,6 +120,20 @@ def test_disk_policy_deletes_the_oldest_records_whoever_leads_them() -> None:
 
 
 @Schedule(seconds=10)
+def test_disk_policy_keeps_the_newest_records_beside_a_topic_that_it_must_keep() -> None:
+    with small_disk(DELETE) as cluster:
+        node = cluster.nodes[1]
+        create(node, "clicks", "1")
+        create(node, "orders", "1")
+        tool("configs", "--alter", "--topic", "orders", "--add-config", "retention.ms=-1", node=node)
+        write(node, "clicks", range(40))
+        write_until_refused(node, "orders", 0)
+
+        assert 0 < start(node, "clicks") <= 36, "the oldest records go, and the newest stay"
+        eventually("/why names the cause", lambda: "leave the others hardly any space" in page(node, "/why"))
+
+
+@Schedule(seconds=10)
 def test_disk_policy_deletes_nothing_for_a_reassignment_and_new_partitions_go_elsewhere() -> None:
     with small_disk(DELETE, outside=1) as cluster:
         node = cluster.nodes[1]

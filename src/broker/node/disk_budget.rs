@@ -45,6 +45,10 @@ const FAR: Duration = Duration::from_secs(1);
 /// An older measurement, or request of a follower, deletes nothing: a person may have made room since.
 const OUTDATED_AFTER: Duration = Duration::from_secs(3);
 
+/// Deletion stops when the records that it may take are down to this share of the space. Otherwise each would go as
+/// soon as it is acknowledged, once the topics that the policy must keep are over its limit.
+const LEFT_PERCENT: u64 = 5;
+
 struct Budget {
     broker: Arc<Host>,
     deleter: Deleter,
@@ -222,7 +226,14 @@ impl Budget {
         }
 
         // A little more, so that this is not needed again after every new record.
-        let wanted_bytes = counted_bytes - level.allowed_bytes + level.limit_bytes / 100;
+        let excess_bytes = counted_bytes - level.allowed_bytes + level.limit_bytes / 100;
+        let deletable_bytes: u64 = deletable.iter().map(|partition| partition.log().size_bytes()).sum();
+        let most_bytes = deletable_bytes.saturating_sub(level.capacity_bytes / 100 * LEFT_PERCENT);
+        if most_bytes == 0 {
+            return (false, Some(Obstacle::KeptTopics));
+        }
+
+        let wanted_bytes = excess_bytes.min(most_bytes);
         let deleted = self.deleter.delete_oldest(deletable, wanted_bytes, &mut self.leaders).await;
         pool.pace.count_dropped(deleted.bytes, wanted_bytes);
 
@@ -230,6 +241,7 @@ impl Budget {
         if room_comes {
             pool.forecast.note_deletion();
         }
-        (room_comes, deleted.unwilling_leader.map(|broker_id| Obstacle::Leader { broker_id }))
+        let unwilling = deleted.unwilling_leader.map(|broker_id| Obstacle::Leader { broker_id });
+        (room_comes, unwilling.or((most_bytes < excess_bytes).then_some(Obstacle::KeptTopics)))
     }
 }

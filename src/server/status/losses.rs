@@ -60,6 +60,7 @@ pub enum Obstacle {
     Bucket,
     KafkaFiles,
     Backup,
+    KeptTopics,
     OtherDirectory { log_dir: String },
     EmptiedDirectory { log_dir: String },
     Leader { broker_id: BrokerId },

@@ -93,6 +93,9 @@ impl DiskWarning {
             Some(Obstacle::Backup) => {
                 "Nothing is deleted while a backup on this disk shares the record files, which would stay".to_owned()
             }
+            Some(Obstacle::KeptTopics) => {
+                "Topics that the policy delete must keep leave the others hardly any space. A full disk refuses producers".to_owned()
+            }
             Some(Obstacle::OtherDirectory { log_dir }) => {
                 format!("Nothing is deleted while {log_dir} has room, but no whole replica can move there")
             }
