@@ -4,7 +4,7 @@
 //! Internal topics get the replicas that they lack (`decide/growth.rs`).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -16,8 +16,7 @@ use crate::cluster::decide::growth::{self, Hosts};
 use crate::cluster::decide::log_ends::{LogEnds, Undecided};
 use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::{Decision, MetadataImage, Topic};
-use crate::types::log_limit::LogLimit;
-use crate::types::{BrokerId, TopicIdPartition};
+use crate::types::BrokerId;
 
 /// Elections in one log entry, as in Kafka.
 const MOST_ELECTIONS: usize = 1000;
@@ -57,14 +56,6 @@ struct Wait {
     is_logged: bool,
     /// This cause shows only when the last broker has come.
     is_contest_logged: bool,
-}
-
-fn warn_of_longer_log(image: &MetadataImage, id: &TopicIdPartition, broker: BrokerId) {
-    static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
-    if LOG_LIMIT.pass(id).is_some() {
-        let topic = image.topic_name(&id.topic_id).map_or("", |name| &**name);
-        tracing::warn!(topic, partition = id.partition, "{}", elections::mending_advice(broker));
-    }
 }
 
 pub struct Balancer {
@@ -178,14 +169,8 @@ impl Balancer {
                 }
             }
             if longest.is_some_and(|longest| wait.since.elapsed() >= longest) {
-                // The limit gives up the records of absent replicas only.
-                match ends.longer_damaged(image, &partition.id) {
-                    None => {
-                        given_up.extend(ends.silent(image, &partition.id));
-                        overdue.insert(partition);
-                    }
-                    Some(broker) => warn_of_longer_log(image, &partition.id, broker),
-                }
+                given_up.extend(ends.silent(image, &partition.id));
+                overdue.insert(partition);
             }
             waits.insert(partition, wait);
         }
@@ -219,16 +204,7 @@ impl Balancer {
         let elect = move |image: &MetadataImage, ends: &LogEnds| {
             elections::elect_unclean(image, ends, |topic| allows(image, topic), MOST_ELECTIONS)
         };
-        let ends = self.orphans.now();
-        for id in ends.with_gaps() {
-            if image.topic_by_id(&id.topic_id).is_some_and(|topic| allows(image, topic))
-                && let Some(broker) = ends.longer_damaged(image, &id)
-            {
-                warn_of_longer_log(image, &id, broker);
-            }
-        }
-
-        if elect(image, &ends).reply > 0 {
+        if elect(image, &self.orphans.now()).reply > 0 {
             let ends = self.orphans.settled(|| self.publisher.image(), allows).await;
             self.repeat("elected although they may lack records", move |image| elect(image, &ends)).await;
         }

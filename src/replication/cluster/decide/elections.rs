@@ -58,7 +58,8 @@ impl Electorate<'_> {
             return elect(election, &is_active);
         }
         elect(Election::Online, &is_active).or_else(|| {
-            let best = ends.best(image, &TopicIdPartition { topic_id: topic.id, partition: index }, partition)?;
+            let id = TopicIdPartition { topic_id: topic.id, partition: index };
+            let best = ends.longer_damaged(image, &id).or_else(|| ends.best(image, &id, partition))?;
             elect(Election::Unclean, &|id| id == best)
         })
     }
@@ -97,7 +98,9 @@ pub fn elect(
         None => {
             for topic in image.topics() {
                 let results = (0..topic.partition_count())
-                    .map(|index| (index, elect_unnamed(electorate, topic, index, election, &mut records)))
+                    .map(|index| {
+                        (index, elect_one(electorate, &topic.name, Some(topic), index, election, &mut records))
+                    })
                     .filter(|(_, result)| {
                         !matches!(result, Err(ApiError { error: ResponseError::ElectionNotNeeded, .. }))
                     })
@@ -107,32 +110,6 @@ pub fn elect(
         }
     }
     Decision { records: electorate.with_rewinds(records), reply }
-}
-
-/// For a request that names no partition. It gives up only the records of absent replicas, not those of a damaged one that runs.
-fn elect_unnamed(
-    electorate: Electorate<'_>,
-    topic: &Topic,
-    index: i32,
-    election: Election,
-    records: &mut Vec<Record>,
-) -> Result<(), ApiError> {
-    let id = TopicIdPartition { topic_id: topic.id, partition: index };
-    if election == Election::Unclean
-        && let Some(broker) = electorate.ends.longer_damaged(electorate.image, &id)
-    {
-        return Err(ApiError::new(ResponseError::EligibleLeadersNotAvailable, mending_advice(broker)));
-    }
-    elect_one(electorate, &topic.name, Some(topic), index, election, records)
-}
-
-/// Tells an operator why the partition waits for this broker ([`LogEnds::longer_damaged`]), and what ends that.
-pub fn mending_advice(broker: BrokerId) -> String {
-    format!(
-        "The partition waits for broker {broker}, which has most records, but is damaged. Its log says what the mending \
-         needs, such as `ottla cluster unregister --force` for a broker that is gone for good. To drop its newest \
-         records instead, name this partition in an unclean election."
-    )
 }
 
 fn elect_one(
@@ -195,7 +172,7 @@ pub fn elect_unclean(
         // After a restore, the broker that starts first may have only an old copy.
         let is_restoring = image.absent_since_restore().next().is_some() && image.awaits_resumption(&id);
         let has_candidate = state.replicas.iter().any(|id| image.is_active(*id) && !is_arriving(id));
-        !state.has_leader() && !is_restoring && has_candidate && ends.longer_damaged(image, &id).is_none()
+        !state.has_leader() && !is_restoring && has_candidate
     };
     elect_where(Electorate { image, ends }, topics, Election::Unclean, is_orphan, most)
 }

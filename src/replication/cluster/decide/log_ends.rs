@@ -361,12 +361,8 @@ impl LogEnds {
         is_contested || is_surpassed || !self.silent(image, id).is_empty()
     }
 
-    /// The partitions of which a broker has told a gap.
-    pub fn with_gaps(&self) -> impl Iterator<Item = TopicIdPartition> {
-        self.0.values().flat_map(|told| told.ends.values()).filter(|end| end.gap.is_some()).map(|end| end.id)
-    }
-
-    /// An active replica that goes further than the best one, and must be mended before it can lead.
+    /// The active replica that goes furthest beyond the best one, although it is damaged. An election that does not wait
+    /// for its mending takes this one: it can still copy what it lacks, but a shorter leader would truncate it.
     pub fn longer_damaged(&self, image: &MetadataImage, id: &TopicIdPartition) -> Option<BrokerId> {
         #[cfg(any(test, feature = "testing"))]
         if crate::sim::old_bugs::OldBug::OverdueBesideLongerLog.is_back() {
@@ -375,11 +371,12 @@ impl LogEnds {
         let state = image.partition(id).filter(|_| image.elects_only_with_proof())?;
 
         let best_last = self.best(image, id, state).and_then(|broker| self.of(image, id, state, broker)?.last);
-        let mut active = state.replicas.iter().copied().filter(|broker| image.is_active(*broker));
-        active.find(|broker| {
-            self.of(image, id, state, *broker).is_some_and(|end| end.gap.is_some() && end.last > best_last)
-                && !self.has_replaced_tail(image, id, state, *broker)
-        })
+        let longer = |broker: BrokerId| {
+            let end = self.of(image, id, state, broker).filter(|end| end.gap.is_some() && end.last > best_last)?;
+            (!self.has_replaced_tail(image, id, state, broker)).then_some((end.last, broker))
+        };
+        let active = state.replicas.iter().copied().filter(|broker| image.is_active(*broker));
+        active.filter_map(longer).max().map(|(_, broker)| broker)
     }
 
     /// Whether the best replica has everything that was acknowledged, as far as any disk still has it, although the metadata do not say who was in sync.

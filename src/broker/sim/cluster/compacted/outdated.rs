@@ -354,10 +354,11 @@ async fn return_with_longest_log_damaged() {
 
 #[test]
 fn the_limit_of_the_recovery_wait_drops_no_record_of_a_running_replica() {
-    let finding = || archives::finding_in(0, return_with_longest_log_damaged());
-    assert_eq!(finding(), None);
+    // Each run has another order of the tasks. In some, the mending ends before the election.
+    let finding = |_| archives::finding_in(0, return_with_longest_log_damaged());
+    assert_eq!((0..3).find_map(finding), None);
 
-    let found = OldBug::OverdueBesideLongerLog.put_back(finding);
+    let found = OldBug::OverdueBesideLongerLog.put_back(|| (0..10).find_map(finding));
     assert!(found.as_ref().is_some_and(|said| said.contains("the newest records are dropped")), "{found:?}");
 }
 

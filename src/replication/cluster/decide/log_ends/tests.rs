@@ -376,18 +376,18 @@ fn a_log_that_may_lack_its_end_beats_the_longer_tail_of_an_older_epoch() {
 }
 
 #[test]
-fn a_damaged_log_is_waited_for_unless_its_tail_was_never_committed() {
+fn a_longer_damaged_log_wins_an_unclean_election_unless_its_tail_was_never_committed() {
     let image = last_leader_is_back(&[1, 2, 3], 7);
     let mut ends = LogEnds::default();
     tell(&mut ends, &image, 2, Some((2, 80)), true);
     tell(&mut ends, &image, 3, Some((2, 80)), true);
 
-    for (committed, awaited) in [(90, Some(1)), (70, None)] {
+    for (committed, expected) in [(90, 1), (70, 2)] {
         let last = Some((3, 95));
         ends.note(1, 10, &[ReplicaEnd { id: FIRST, leader_epoch: 5, last, is_synced: true, gap: Some(10), committed }]);
-        assert_eq!(ends.longer_damaged(&image, &FIRST), awaited);
 
-        let expected = if awaited.is_some() { NO_LEADER } else { 2 };
+        let named = [(image.topic_name(&FIRST.topic_id).unwrap().to_string(), vec![0])];
+        assert_eq!(leader(&image, &elect(&image, Election::Unclean, Some(&named), &ends).records), expected);
         assert_eq!(leader(&image, &elect(&image, Election::Unclean, None, &ends).records), expected);
         assert_eq!(leader(&image, &elect_unclean(&image, &ends, |_| true, 9).records), expected);
     }
