@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::elect::LeaderWatch;
 use super::form::Formation;
@@ -30,6 +30,8 @@ use crate::types::task::JoinSet;
 /// Until then a leader may count on an answer of this node.
 const SETTLING: Duration = Duration::from_millis(1500);
 const PAUSE: Duration = Duration::from_millis(100);
+/// A reminder can come before this node has applied its members, and counts only from then on.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
 const TELL_EVERY: Duration = Duration::from_secs(30);
 
 /// Behind the end of all logs there is no news, only who leads and who the voters are.
@@ -90,7 +92,7 @@ impl Rollback {
                 self.formation.send_replace(Formation::Refused(why));
                 return;
             }
-            witness.reminded.notified().await;
+            let _ = timeout(LOOK_AGAIN, witness.reminded.notified()).await;
         }
     }
 
