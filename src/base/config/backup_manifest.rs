@@ -11,12 +11,14 @@ use std::path::Path;
 use super::directory_history::{self, FOLDER, Mark};
 use super::directory_notes::DirectoryNotes;
 use super::meta_properties::{self, QUORUM};
+use super::secure_folder;
 use crate::types::path_ext::PathExt;
 
 pub(super) const MANIFEST: &str = "manifest.json";
 
 /// These only have to exist, because a start writes them again.
-const SETTINGS: [&str; 3] = [meta_properties::FILE, meta_properties::OWN, "secure/token"];
+const SETTINGS: [&str; 3] = [meta_properties::FILE, meta_properties::OWN, TOKEN];
+const TOKEN: &str = "secure/token";
 
 /// The least length in bytes of each file, by its path in the log directory.
 type Manifest = BTreeMap<String, u64>;
@@ -58,8 +60,24 @@ fn read(directory: &Path) -> io::Result<Manifest> {
 /// Whether the backup had the quorum's log, and this copy does not. That is no [`lack`]: in a cluster, a start gets the
 /// metadata from the other nodes.
 pub fn lacks_metadata(notes: &DirectoryNotes) -> bool {
+    !notes.has(QUORUM) && lists(notes, QUORUM)
+}
+
+/// Call this before a broker goes on with an incomplete copy. Giving up records must not open it.
+///
+/// # Errors
+/// When the directory cannot be written.
+pub fn keep_closed(notes: &DirectoryNotes) -> io::Result<()> {
+    if lists(notes, TOKEN) && !notes.path().join(TOKEN).is_there() {
+        secure_folder::note_loss(notes.path())?;
+    }
+    Ok(())
+}
+
+/// Whether the directory is an unused backup that had this file or folder.
+fn lists(notes: &DirectoryNotes, path: &str) -> bool {
     let manifest = notes.manifest().filter(|_| !notes.is_used()).and_then(|bytes| serde_json::from_slice(bytes).ok());
-    !notes.has(QUORUM) && manifest.is_some_and(|files: Manifest| files.keys().any(|name| name.starts_with(QUORUM)))
+    manifest.is_some_and(|files: Manifest| files.keys().any(|name| name.starts_with(path)))
 }
 
 /// Call this before a command opens the store, and [`write()`] after it. If the command is killed, the list still counts

@@ -1,13 +1,17 @@
 //! The folder `secure` in a log directory. It says that the broker ran with `--secure`.
 
+use std::fs::{DirBuilder, File};
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use super::{BrokerConfig, ConfigError};
 use crate::types::path_ext::PathExt;
 
 /// People delete the token to get new passwords, so it is not the only sign.
-const SECRETS: [&str; 2] = ["token", "librdkafka.properties"];
+const SIGNS: [&str; 3] = ["token", "librdkafka.properties", LOST];
+/// An empty file in the place of secrets that a copy of a backup lacks.
+const LOST: &str = "lost";
 
 /// Returns the refusal if the broker would be open, and this log directory has its secrets.
 ///
@@ -15,7 +19,7 @@ const SECRETS: [&str; 2] = ["token", "librdkafka.properties"];
 /// The log directory cannot be read.
 pub fn refusal(config: &BrokerConfig, directory: &Path) -> io::Result<Option<ConfigError>> {
     let folder = directory.join("secure");
-    if config.has_authorizer() || !has_secrets(&folder)? {
+    if config.has_authorizer() || !has_sign(&folder)? {
         return Ok(None);
     }
 
@@ -25,7 +29,19 @@ pub fn refusal(config: &BrokerConfig, directory: &Path) -> io::Result<Option<Con
     ))))
 }
 
-fn has_secrets(folder: &Path) -> io::Result<bool> {
+/// Lets [`refusal`] know that this log directory had secrets.
+///
+/// # Errors
+/// It cannot be written.
+pub fn note_loss(directory: &Path) -> io::Result<()> {
+    let folder = directory.join("secure");
+    DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+    File::create(folder.join(LOST))?;
+    File::open(folder)?.sync_all()?;
+    File::open(directory)?.sync_all()
+}
+
+fn has_sign(folder: &Path) -> io::Result<bool> {
     // A folder that this user cannot read may have a token.
-    Ok(folder.try_is_there()? && SECRETS.iter().any(|name| folder.join(name).may_be_there()))
+    Ok(folder.try_is_there()? && SIGNS.iter().any(|name| folder.join(name).may_be_there()))
 }

@@ -70,7 +70,7 @@ pub(super) struct RepairOptions {
     /// Do not ask.
     #[arg(long)]
     yes: bool,
-    /// Do not search the record files for old copies of the damaged records. For a disk with too little room for them.
+    /// For a full disk: search for no old copies of the damaged records, and give up the parts of them that cannot be saved.
     #[arg(long)]
     ignore_old_copies: bool,
     /// Remove the intact records behind a lost write even if they cannot be saved first. For a full disk.
@@ -232,6 +232,14 @@ fn check_backup_files(path: &Path) -> u8 {
         );
     }
     0
+}
+
+fn keep_closed(path: &Path) -> Result<(), String> {
+    if !backup_manifest::may_be_in(path) {
+        return Ok(());
+    }
+    let notes = DirectoryNotes::read(path).map_err(|error| error.to_string())?;
+    backup_manifest::keep_closed(&notes).map_err(|error| format!("cannot write to {}: {error}", path.display()))
 }
 
 fn remove_manifest(path: &Path) -> Result<bool, String> {
@@ -482,6 +490,7 @@ fn go_on_without(path: &Path, options: RepairOptions, error: &str) -> Result<u8,
         println!("Nothing was changed.");
         return Ok(REFUSED);
     }
+    keep_closed(path)?;
     let store = cut_at_loss(path, options)?;
     let broken = find(&store)?;
     show(path, &broken, &store.partitions().map_err(|error| error.to_string())?);
@@ -591,8 +600,12 @@ fn finish(
     options: RepairOptions,
 ) -> Result<u8, String> {
     let broken = &use_dead_runs(&store, broken, dead).map_err(without_old_copies)?;
-    if !options.ignore_old_copies {
-        save_unplaced(&store, broken).map_err(without_old_copies)?;
+    match save_unplaced(&store, broken) {
+        Ok(()) => {}
+        Err(error) if options.ignore_old_copies => {
+            eprintln!("ottla: {}: gave up intact records whose offsets may be damaged: {error}", path.display());
+        }
+        Err(error) => return Err(without_old_copies(error)),
     }
 
     store.mark_repaired().map_err(|error| error.to_string())?;

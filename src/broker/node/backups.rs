@@ -42,6 +42,7 @@ pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> R
     let all = DirectoryNotes::read_all(directories)?;
     if let Some(problem) = all.iter().find_map(backup_manifest::lack).or(directory_history::misfit(&all)?) {
         refuse_partial(config, &problem)?;
+        all.iter().try_for_each(keep_closed)?;
         note_lost_writes(all.iter().filter(|notes| notes.has(OWN)).map(DirectoryNotes::path))?;
     }
 
@@ -49,7 +50,13 @@ pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> R
     for notes in last_run::of_log_dirs(config, &all).iter().filter(|notes| notes.is_backup() && config.is_broker()) {
         overrules::put(Mark::Restored, notes.path(), true);
     }
-    all.iter().try_for_each(accept)
+    all.iter().try_for_each(accept)?;
+    // Only now: with the list of the backup's files, deleting `secure` would be no way out.
+    directories.iter().try_for_each(|directory| stays_closed::check_directory(config, directory))
+}
+
+fn keep_closed(notes: &DirectoryNotes) -> Result<(), NodeError> {
+    backup_manifest::keep_closed(notes).map_err(|source| NodeError::Directory { path: notes.path().to_owned(), source })
 }
 
 fn refuse_partial(config: &BrokerConfig, problem: &str) -> Result<(), NodeError> {
@@ -143,8 +150,7 @@ pub(super) async fn check_returned_directories(
 
     let is_replica = |id: &_| image.partition(id).is_some_and(|state| state.replicas.contains(&config.node_id));
     let differences = Differences::without_notes(&online, image.offset(), is_replica)?;
-    let is_overruled = all.iter().any(|notes| notes.has_mark(Mark::LostWrites));
-    if let Some((id, path)) = differences.outdated.first().filter(|_| !is_overruled) {
+    if let Some((id, path)) = differences.outdated.first() {
         let problem = format!(
             "{} may have an outdated copy of partition {id}: this broker last ran with another log directory, which is missing",
             path.display()

@@ -11,7 +11,7 @@ use tracing::warn;
 use super::last_run;
 use crate::config::directory_history::Mark;
 use crate::config::directory_notes::DirectoryNotes;
-use crate::config::{BrokerConfig, Origin};
+use crate::config::{BrokerConfig, Origin, backup_manifest};
 
 #[derive(Clone, Copy)]
 pub(super) enum Overrule {
@@ -49,7 +49,7 @@ impl Overrule {
 
     fn directories(self, config: &BrokerConfig) -> Vec<PathBuf> {
         match self {
-            Self::Partial => last_run::directories(config),
+            Self::Partial => with_records(config),
             Self::Alone | Self::WithoutNodes => vec![config.metadata_log_dir()],
         }
     }
@@ -84,6 +84,17 @@ impl Overrule {
         put(self.mark(), directory, false);
         !is_writable
     }
+}
+
+/// The directories that a broker has used, or that have a part of a backup. An empty one may not be mounted.
+fn with_records(config: &BrokerConfig) -> Vec<PathBuf> {
+    let mut directories = last_run::directories(config);
+    for directory in config.log_dirs().into_iter().chain([config.metadata_log_dir()]) {
+        if backup_manifest::may_be_in(&directory) && !directories.contains(&directory) {
+            directories.push(directory);
+        }
+    }
+    directories
 }
 
 /// 0.2.0 takes `ottla.restore.without.nodes` at the first start of a backup. That still works, unless an earlier start

@@ -42,7 +42,7 @@ const NO_NEWS: i64 = i64::MAX - 1;
 /// What a backup waits for that knows of no other voter.
 const UNKNOWN_VOTERS: &str = "the controllers that may have joined since this backup or copy was made. Without them, \
     it would begin a second cluster. Start them, or name all in controller.quorum.bootstrap.servers. If there are none, \
-    start this node once with ottla.restore.alone=true";
+    or all are lost, start this node once with ottla.restore.alone=true";
 const TAKES_OVER: &str = "This node had no vote, and would then become the only voter. Do that only if the folders and backups of all voters are lost for good";
 
 /// What one controller says of itself.
@@ -110,18 +110,16 @@ impl Comparison {
         addresses.extend(start.voters.clone());
         addresses.remove(&network.member.node_id);
         let is_alone = addresses.is_empty() && !start.founding.listens;
-        let left_out = start.left_out.clone();
         // A list that the node has noted itself is no newer than the backup's voters, and may name removed nodes.
         let counts_servers = !start.founding.is_self_managed || backup.voters().is_empty();
         let names_others = counts_servers && start.voters.len() > 1;
-        let knows_others =
-            backup.voters().len() > 1 || (names_others && !backup.has_missed_growth) || !left_out.is_empty();
+        let knows_others = backup.voters().len() > 1 || (names_others && !backup.has_missed_growth);
         let comparison = Self {
             network,
             backup,
             told: start.told(),
             configured_address: start.address.clone(),
-            left_out,
+            left_out: start.left_out.clone(),
             misses_voters: start.founding.may_have_grown && !knows_others,
             counts_servers,
             heard: Mutex::new(Heard { addresses, ..Heard::default() }),
