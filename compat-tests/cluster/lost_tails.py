@@ -195,6 +195,52 @@ def test_a_group_skips_nothing_after_a_clean_stop_without_the_directory_that_los
         assert offset == 5, f"the group goes on at offset {offset}, but the new records begin at 5"
 
 
+def lose_end_of_second_directory(node: Node) -> None:
+    """The machine goes on running. The group has read the lost record."""
+    second = log_dirs(node)[1]
+    write(node, TOPIC, "lost", 1)
+    commit(node, ahead=6)
+    node.kill()
+    cut_writes(second.glob("records/*.rec"), b"lost-0")
+    for name in ("end-mark", "history/end-mark.copy"):
+        (second / name).unlink()
+
+
+def test_a_group_skips_nothing_after_a_failing_disk_is_copied() -> None:
+    for is_backed_up in (False, True):
+        with topic_in_second_directory() as cluster:
+            node = cluster.nodes[1]
+            second = log_dirs(node)[1]
+            lose_end_of_second_directory(node)
+            run("cp", "-a", second.rename(cluster.folder / "failing"), second)
+
+            if is_backed_up:
+                store(node, "backup", str(cluster.folder / "backup"))
+                for directory in log_dirs(node):
+                    shutil.rmtree(directory)
+                    shutil.move(next(cluster.folder.glob(f"backup/*-{directory.name}")), directory)
+            cluster.restart(node)
+            write(node, TOPIC, "new", 20)
+            assert committed(node, "ahead") == 5
+
+
+def test_a_group_skips_nothing_if_a_repaired_directory_first_runs_alone() -> None:
+    with topic_in_second_directory() as cluster:
+        node = cluster.nodes[1]
+        first, second = log_dirs(node)
+        lose_end_of_second_directory(node)
+        # As `ottla store repair` leaves it after a lost write.
+        (second / "history" / "lost-writes").touch()
+
+        node.settings |= {"metadata.log.dir": first, "cordoned.log.dirs": ""}
+        for directories in (second, f"{first},{second}"):
+            node.stop()
+            node.settings["log.dirs"] = directories
+            cluster.restart(node)
+        write(node, TOPIC, "new", 20)
+        assert committed(node, "ahead") == 5
+
+
 def test_a_kill_moves_no_group_that_is_ahead_on_purpose() -> None:
     with Cluster(voters=1, outside=1, settings=SETTINGS) as cluster:
         first, holder = cluster.nodes.values()

@@ -103,10 +103,18 @@ pub fn of_restore(image: &MetadataImage, id: BrokerId) -> Option<Rewind> {
     image.broker(id).is_some_and(|before| image.was_restored_after(before.epoch)).then_some(Rewind::Whole)
 }
 
+/// If an only broker has gone back as a whole, its logs still fit each other.
+fn rewinds_logs(image: &MetadataImage, id: BrokerId, rewind: Rewind) -> bool {
+    match rewind {
+        Rewind::Unsynced => false,
+        Rewind::LostDirectory | Rewind::Whole => !image.is_only_broker(id),
+        Rewind::Partial => true,
+    }
+}
+
 /// The records that follow those of a broker's registration: its partitions that no other broker has whole.
 pub fn after_registration(image: &MetadataImage, records: &[Record], id: BrokerId, rewind: Rewind) -> Vec<Record> {
-    let is_consistent = rewind != Rewind::Partial && image.is_only_broker(id);
-    if rewind == Rewind::Unsynced || is_consistent || image.format_version() < REWINDS_SINCE {
+    if !rewinds_logs(image, id, rewind) || image.format_version() < REWINDS_SINCE {
         return Vec::new();
     }
 
@@ -155,10 +163,15 @@ pub fn doubted_tails(
     broker: &BrokerState,
     rewind: Rewind,
 ) -> Option<Record> {
-    // One store keeps the order of its writes, so no commit of an offset outlasts its record.
-    let is_only_store =
-        broker.log_dirs.len() == 1 && rewind != Rewind::LostDirectory && image.is_only_broker(broker.id);
-    if rewind >= Rewind::Whole || is_only_store || !are_doubts_noted(image) {
+    // One store keeps the order of its writes, so no commit of an offset outlasts its record. Several do not, even as
+    // a whole: each may have lost another part of its end before it was copied.
+    let had_several = image.broker(broker.id).is_some_and(|before| before.log_dirs.len() > 1);
+    let is_only_store = broker.log_dirs.len() == 1
+        && !had_several
+        && rewind != Rewind::LostDirectory
+        && image.is_only_broker(broker.id);
+    let is_rewound = rewind >= Rewind::Whole && rewinds_logs(image, broker.id, rewind);
+    if is_rewound || is_only_store || !are_doubts_noted(image) {
         return None;
     }
 
