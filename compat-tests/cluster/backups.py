@@ -148,6 +148,9 @@ def test_a_closed_node_is_restored_as_the_page_says_and_never_starts_open() -> N
         # As 0.1.0 made it.
         shutil.rmtree(node.data / "history")
         (node.data / "last.run").write_text("backup\n")
+        node.forget("monday")
+        node.forget("before")
+        node.type(BACK_UP + RESTORE)
         for _ in range(2):
             assert f"If you want an open broker, delete {node.data}/last.run" in node.refusal()
         (node.data / "last.run").unlink()

@@ -9,7 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use super::{FAILED, check_complete, must_have_all_writes};
 use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
 use crate::config::directory_notes::DirectoryNotes;
-use crate::config::meta_properties::{self, LAST_RUN};
+use crate::config::meta_properties::{self, BACKUP, LAST_RUN, OLDER_BACKUP};
 use crate::config::{backup_manifest, directory_history, kafka_folder};
 use crate::replica::clock_jumps;
 use crate::replica::manager::newest_copies::SavedNotes;
@@ -55,6 +55,13 @@ fn may_be_from_different_times(paths: &[PathBuf]) -> bool {
     };
     // A running broker raises the generations while they are read, so one look can be wrong.
     paths.len() > 1 && !(0..2).any(|_| DirectoryNotes::read_all(paths).is_ok_and(fit))
+}
+
+/// The copy of an older version's backup lacks the folder `secure` too, and its start must know that.
+fn kind_of_backup(paths: &[PathBuf]) -> &'static str {
+    let is_older =
+        |path: &PathBuf| DirectoryNotes::read(path).is_ok_and(|notes| notes.last_run() == Some(OLDER_BACKUP));
+    if paths.iter().any(is_older) { OLDER_BACKUP } else { BACKUP }
 }
 
 /// The place of a log directory's backup. If there are several, each gets a folder with its path as the name.
@@ -117,7 +124,7 @@ pub(super) fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
         }
     }
     // The broker that starts with the backup must know that it may lack records that its cluster counts on.
-    let note = format!("{}\n", meta_properties::BACKUP);
+    let note = format!("{}\n", kind_of_backup(paths));
     let mark_restored =
         |copy: &Path| DiskQuorumStore::open(copy).and_then(|store| store.mark_restored()).map_err(io::Error::other);
     let notes: Result<Vec<_>, _> = paths.iter().map(|path| SavedNotes::read(path)).collect();
