@@ -2,9 +2,10 @@
 
 import shutil
 
+import restored_metadata
 from backups import BACK_UP, RESTORE, PageNode, closed_nodes
 from disks import store
-from losses import create, log_dirs, write
+from losses import RECORDS, create, log_dirs, read, write
 from lost_writes import change_group, lose, write_one_by_one
 from nodes import Cluster, tool, until
 from old_copies import start_with
@@ -119,6 +120,36 @@ def test_a_repair_does_not_let_an_outdated_log_directory_start() -> None:
 
         node.settings[PARTIAL] = "true"
         cluster.restart(node)
+
+
+@Schedule(seconds=10)
+def test_a_restore_of_the_controllers_does_not_let_an_outdated_log_directory_start() -> None:
+    with Cluster(voters=1, outside=1) as cluster:
+        controller, node = cluster.nodes.values()
+        [old], new = log_dirs(node), node.folder / "new"
+        create(controller, "records", "2")
+        write(controller, "records", "before")
+        restored_metadata.back_up(controller, "with-old")
+
+        start_with(node, new)
+        cluster.until_ready()
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+        write(controller, "records", "after")
+        restored_metadata.back_up(controller, "with-new")
+
+        restored_metadata.restore(cluster, controller, name="with-new")
+        cluster.restart(controller)
+        for _ in range(2):
+            start_with(node, old)
+            assert node.process.wait(60) != 0
+        assert node.log.count(f"{old} may have an outdated copy") >= 2
+
+        # These metadata do not know the new directory yet.
+        restored_metadata.restore(cluster, controller, name="with-old")
+        cluster.restart(controller)
+        start_with(node, new)
+        cluster.until_ready()
+        assert read(controller, "records", "after") == RECORDS
 
 
 def test_a_repair_without_old_copies_still_saves_a_batch_whose_offsets_are_in_doubt() -> None:

@@ -439,13 +439,14 @@ impl Node {
         progress.joins(&broker.cluster);
         broker.cluster.joined().await?;
         let knows_last_run = quorum_note::catch_up(&config, &broker.cluster).await?;
-        if !knows_last_run {
-            rewinds::follow_restored_controllers(&config);
-            broker.replicas.doubt_assignments();
-        }
         // A newly adopted folder gets a new id too. The adoption compares its history, and has better advice.
         if adopted.inheritance.is_none() {
             backups::check_returned_directories(&config, &broker.cluster.image(), &broker.replicas).await?;
+        }
+        // Only now, because that check takes a restored directory for one that a person has chosen.
+        if !knows_last_run {
+            rewinds::follow_restored_controllers(&config);
+            broker.replicas.doubt_assignments();
         }
         quorum_note::write(&config, &broker.cluster.image())?;
         adoption::joined(&adopted, &broker).await?;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 
 use super::overrules::{self, Overrule};
-use super::{NodeError, last_run, stays_closed};
+use super::{NodeError, last_run, quorum_note, stays_closed};
 use crate::cluster::quorum::storage::QuorumStorage;
 use crate::cluster::{Backup, MetadataImage};
 use crate::config::directory_history::Mark;
@@ -144,7 +144,7 @@ pub(super) async fn check_returned_directories(
     };
     let online: Vec<_> = replicas.stores().iter().filter(|store| store.offline().is_none()).cloned().collect();
     let all: Vec<_> = online.iter().map(|store| DirectoryNotes::read(store.path())).collect::<Result<_, _>>()?;
-    if all.iter().any(is_explained) {
+    if all.iter().any(is_explained) || quorum_note::has_run_after_backup(config, image)? {
         return Ok(());
     }
 

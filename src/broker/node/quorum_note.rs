@@ -49,6 +49,13 @@ pub(super) async fn catch_up(config: &BrokerConfig, cluster: &Cluster) -> Result
     Ok(cluster.reached(position).await?)
 }
 
+/// Whether the metadata were restored from a backup that is older than this broker's last run.
+pub(super) fn has_run_after_backup(config: &BrokerConfig, image: &MetadataImage) -> Result<bool, NodeError> {
+    let position = read_note(config)?.and_then(|note| note.position);
+    let saved_epoch = image.broker(config.node_id).map(|saved| saved.epoch).filter(|at| image.was_restored_after(*at));
+    Ok(position.zip(saved_epoch).is_some_and(|(position, saved_epoch)| position.offset >= saved_epoch))
+}
+
 fn read_note(config: &BrokerConfig) -> Result<Option<Note>, NodeError> {
     if config.is_controller() {
         return Ok(None);
