@@ -1,6 +1,7 @@
 """Controllers from a backup bring back settings that would delete the records of an intact broker."""
 
 import contextlib
+import pathlib
 import re
 import shlex
 import shutil
@@ -8,9 +9,16 @@ import subprocess
 
 from disk_policy import small_disk
 from disks import store
+from joining import machines, ready
 from losses import RECORDS, create, log_dirs, read, write
+from lost_voters import until_it_says
 from nodes import OTTLA, Cluster, Node, eventually, tool
+from old_copies import reassign
 from replication import in_sync
+from restored_metadata import back_up, described, restore
+from runner import Schedule
+
+RAISED = "retention.ms=987654321"
 
 
 def refusal(cluster: Cluster) -> tuple[Node, str]:
@@ -156,6 +164,86 @@ def test_a_run_without_a_log_directory_keeps_the_retention_of_its_topics_noted()
         cluster.restart(node)
         for topic in topics:
             assert "retention.ms=987654321" in tool("configs", "--describe", "--topic", topic, node=node), topic
+
+
+def raise_retention(node: Node, topic: str, directory: pathlib.Path) -> None:
+    tool("configs", "--alter", "--topic", topic, "--add-config", RAISED, node=node)
+    eventually("it is noted", lambda: any("987654321" in note.read_text() for note in directory.glob("history/*retention.json")))
+
+
+def is_raised(node: Node, topic: str) -> bool:
+    return RAISED in tool("configs", "--describe", "--topic", topic, node=node)
+
+
+def test_a_log_directory_that_has_missed_a_restore_sets_the_later_retention_again() -> None:
+    with Cluster(1, log_dirs=2) as cluster:
+        node = cluster.nodes[1]
+        first, second = log_dirs(node)
+        create(node, "raised", "1", "--config", "retention.ms=3600000")
+        store(node, "backup", str(node.folder / "backup"))
+        raise_retention(node, "raised", second)
+        assert node.stop() == 0
+
+        away = second.rename(node.folder / "away")
+        shutil.rmtree(first)
+        shutil.move(next(node.folder.glob(f"backup/*-{first.name}")), first)
+        cluster.restart(node)
+        assert not is_raised(node, "raised")
+        assert node.stop() == 0
+
+        away.rename(second)
+        assert node.start().process.wait(60) != 0 and "ottla.restore.partial=true" in node.log
+        node.settings["ottla.restore.partial"] = "true"
+        cluster.restart(node)
+        assert is_raised(node, "raised")
+
+
+@Schedule(seconds=12)
+def test_the_backup_of_an_observer_sets_the_later_retention_again() -> None:
+    with machines(2) as (voter, observer):
+        ready(voter.start("--cluster"))
+        ready(observer.start("--join", voter.bootstrap))
+        create(voter, "raised", "2", "--config", "retention.ms=3600000")
+        back_up(voter)
+        raise_retention(voter, "raised", log_dirs(observer)[0])
+        back_up(observer)
+
+        for machine in (observer, voter):
+            machine.kill()
+            machine.empty()
+            shutil.copytree(machine.folder / "backup", log_dirs(machine)[0])
+        until_it_says(voter.start(), "ottla.restore.alone=true")
+        voter.kill()
+        voter.settings["ottla.restore.alone"] = "true"
+        ready(voter.start(), observer.start())
+        assert is_raised(observer, "raised")
+
+
+@Schedule(seconds=12)
+def test_a_broker_that_came_too_late_for_a_restore_knows_the_later_retention_in_the_next() -> None:
+    with new_cluster() as cluster:
+        controller, late = cluster.nodes.values()
+        assert late.stop() == 0
+        tool("cluster", "unregister", "--id", late.node_id, node=controller)
+        create(controller, "records", "1", "--config", "retention.ms=3600000")
+        back_up(controller)
+
+        cluster.restart(late)
+        reassign(controller, "--execute", [2])
+        eventually("it has moved", lambda: "\tReplicas: 2\t" in described(controller))
+        raise_retention(controller, "records", log_dirs(late)[0])
+        write(controller, "records", "kept")
+
+        restore(cluster, controller)
+        cluster.restart(controller)
+        eventually("the old copy leads", lambda: "Leader: 1" in described(controller))
+        run_printed_commands(cluster, refusal_of(late))
+        cluster.restart(late)
+        eventually("the newer copy is kept", lambda: "has gone on without this broker's copy" in late.log)
+
+        restore(cluster, controller)
+        cluster.restart(controller)
+        assert late.start().process.wait(60) != 0 and RAISED in late.log.splitlines()[-2]
 
 
 def check_reapplied(cluster: Cluster) -> None:

@@ -9,7 +9,6 @@ pub(super) mod policy;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -60,21 +59,22 @@ fn shortened(broker: &Broker, note: Note) -> Vec<(Arc<str>, Policy, Policy)> {
 
 /// For each start of a controller, before anything is deleted.
 pub(super) async fn reapply_if_forgotten(broker: &Broker) -> Result<(), ClusterError> {
-    let notes = read_all::<ControllerNote>(broker, CONTROLLER_FILE, RISK, |path| is_from_before_restore(broker, path))?;
-    let newest = notes.into_iter().max_by_key(|(note, _)| (note.position.restored_at_ms, note.position.offset));
-    let Some((note, path)) = newest else {
-        return Ok(());
-    };
+    // Not only the newest: that one may have been written while another directory was offline.
+    let mut notes =
+        read_all::<ControllerNote>(broker, CONTROLLER_FILE, RISK, |path| is_from_before_restore(broker, path))?;
+    let is_forgotten = |(note, _): &(ControllerNote, PathBuf)| !note.position.is_within(&broker.cluster.image());
     // After a power failure, this node's image may only be behind.
-    while !note.position.is_within(&broker.cluster.image()) && !broker.cluster.has_caught_up() {
+    while notes.iter().any(is_forgotten) && !broker.cluster.has_caught_up() {
         tokio::time::sleep(INTERVAL).await;
     }
-    if note.position.is_within(&broker.cluster.image()) {
+    notes.retain(is_forgotten);
+    if notes.is_empty() {
         return Ok(());
     }
     broker.cluster.wait_published(broker.cluster.image().offset()).await;
 
-    for (topic, before, now) in shortened(broker, note.topics) {
+    let (note, overrule) = merge(notes.into_iter().map(|(note, path)| (note.topics, path)));
+    for (topic, before, now) in shortened(broker, note) {
         // Somebody may have raised another limit since the restore.
         let values = before.union(now).values(now);
         tracing::warn!(%topic, ?values, "the restored metadata would delete records that this node has kept, so the topic gets these settings. Check them with `ottla configs`");
@@ -82,10 +82,7 @@ pub(super) async fn reapply_if_forgotten(broker: &Broker) -> Result<(), ClusterE
         let set = |value: String| ConfigChange { op: ConfigOp::Set, value: Some(value.into()) };
         let changes = values.into_iter().map(|(key, value)| (key.into(), set(value))).collect();
         bootstrap::set_configs(broker, ConfigResource::topic(&*topic), changes).await?.map_err(|reason| {
-            ClusterError::Start(format!(
-                "cannot set the later retention of {topic} again: {reason}. {}",
-                overrule(path.display())
-            ))
+            ClusterError::Start(format!("cannot set the later retention of {topic} again: {reason}. {overrule}"))
         })?;
     }
     Ok(())
@@ -97,8 +94,17 @@ fn is_from_before_restore(broker: &Broker, note: &Path) -> bool {
     Position::of(&broker.cluster.image()).is_some_and(|now| now.restored_at_ms > written_ms)
 }
 
-fn overrule(notes: impl Display) -> String {
-    format!("To let the restored settings delete records, remove {notes}")
+/// Returns the settings that keep most, and a sentence that says how to give them up.
+fn merge(notes: impl IntoIterator<Item = (Note, PathBuf)>) -> (Note, String) {
+    let mut merged = Note::new();
+    let mut paths = Vec::new();
+    for (topics, path) in notes {
+        for (id, policy) in topics {
+            merged.entry(id).and_modify(|known| *known = known.union(policy)).or_insert(policy);
+        }
+        paths.push(path.display().to_string());
+    }
+    (merged, format!("To let the restored settings delete records, remove {}", paths.join(" and ")))
 }
 
 /// For each start of a broker, before anything is deleted. The error says why it must not go on. A controller has a note
@@ -115,16 +121,7 @@ pub(super) fn check(broker: &Broker, knows_last_run: bool) -> Result<(), Cluster
         notes.extend(as_controller.into_iter().map(|(note, path)| (note.topics, path)));
     }
 
-    let mut note = Note::new();
-    let mut paths = Vec::new();
-    for (topics, path) in notes {
-        for (id, policy) in topics {
-            note.entry(id).and_modify(|known| *known = known.union(policy)).or_insert(policy);
-        }
-        paths.push(path.display().to_string());
-    }
-
-    let overrule = overrule(paths.join(" and "));
+    let (note, overrule) = merge(notes);
     let commands: Vec<_> =
         shortened(broker, note).iter().map(|(topic, before, now)| before.command(topic, *now)).collect();
     if commands.is_empty() {
@@ -148,7 +145,8 @@ async fn keep_in(broker: &Broker, directory: &Path) {
     let mut noted_changes = None;
     let mut has_warned = false;
     loop {
-        let changes = Some((broker.replicas.changes(), broker.cluster.image().format_version()));
+        let replicas = &broker.replicas;
+        let changes = Some((replicas.changes(), replicas.stray_count(), broker.cluster.image().format_version()));
         if changes != noted_changes {
             match update(broker, directory.to_owned(), &mut noted).await {
                 Ok(()) => noted_changes = changes,
@@ -184,10 +182,12 @@ fn current_note(broker: &Broker) -> Note {
     let mut note: Note =
         served.iter().map(|one| (one.id().topic_id, Policy::of(&one.config(), &config, &image))).collect();
 
-    // The records in an offline directory may come back after a restore.
+    // The records in a stray or in an offline directory may come back after a restore.
+    let with_strays = broker.replicas.stray_topics();
     let resolve = follow::resolver(broker.shared_config());
     for topic in image.topics() {
-        if !note.contains_key(&topic.id) && topic.partitions.iter().any(|state| state.replicas.contains(&broker.id)) {
+        let is_assigned = || topic.partitions.iter().any(|state| state.replicas.contains(&broker.id));
+        if !note.contains_key(&topic.id) && (with_strays.contains(&topic.id) || is_assigned()) {
             note.insert(topic.id, Policy::of(&resolve(&image, &topic.name), &config, &image));
         }
     }

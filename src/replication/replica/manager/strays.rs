@@ -26,11 +26,13 @@ mod removal;
 mod reports;
 
 use futures_util::future::join_all;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
+use uuid::Uuid;
 
 use super::super::rows::{self, CREATED_AT, LAST_COPY, SECOND_COPY, STRAY_KEPT, STRAY_SINCE, row};
 use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
@@ -504,6 +506,10 @@ impl ReplicaManager {
 
     pub fn stray_count(&self) -> usize {
         self.found.read().values().filter(|found| found.stray.is_some()).count()
+    }
+
+    pub fn stray_topics(&self) -> BTreeSet<Uuid> {
+        self.found.read().iter().filter(|(_, found)| found.stray.is_some()).map(|(id, _)| id.topic_id).collect()
     }
 
     /// Ends the wait in [`Self::next_suspension`].
