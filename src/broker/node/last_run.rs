@@ -38,8 +38,13 @@ const MOST_REGISTRATIONS: usize = 16;
 
 /// The registrations from which the directory still has everything. [`ANY_REGISTRATION`] if an older version ran last.
 fn whole_since(notes: &DirectoryNotes) -> Vec<Uuid> {
+    if notes.has(REPAIRED) { Vec::new() } else { noted_since(notes) }
+}
+
+/// The same without what a repair has removed. That must not hide that the directory has also gone back in time.
+fn noted_since(notes: &DirectoryNotes) -> Vec<Uuid> {
     let has_kept_power = notes.has_stopped() || boot_id().is_none() || notes.has_run_in_this_boot();
-    if notes.has(REPAIRED) || !has_kept_power {
+    if !has_kept_power {
         return Vec::new();
     }
 
@@ -83,7 +88,19 @@ pub(super) fn of_log_dirs<'a>(config: &BrokerConfig, all: &'a [DirectoryNotes]) 
 
 /// Whether the last process has not stopped properly, but the directory seems to have all that it wrote.
 pub(super) fn was_killed(notes: &DirectoryNotes) -> bool {
-    !notes.has_stopped() && !whole_since(notes).is_empty()
+    !notes.has_stopped() && !noted_since(notes).is_empty()
+}
+
+/// What the quorum would be told of this directory if it had not been repaired.
+///
+/// # Errors
+/// When its `meta.properties` cannot be read.
+pub(super) fn before_repair(notes: &DirectoryNotes) -> Result<FoundDirectory, MetaError> {
+    Ok(FoundDirectory { id: id_of(notes.path())?, whole_since: noted_since(notes) })
+}
+
+fn id_of(directory: &Path) -> Result<Uuid, MetaError> {
+    Ok(meta_properties::read(directory)?.and_then(|meta| meta.directory_id).unwrap_or_default())
 }
 
 /// Whether a directory that seems to be a killed broker's may be an earlier state of it.
@@ -160,8 +177,7 @@ pub fn begin_all(
         };
         begin(directory, incarnation, &whole_since);
         if log_dirs.iter().any(|path| path == directory) {
-            let id = meta_properties::read(directory)?.and_then(|meta| meta.directory_id).unwrap_or_default();
-            found.push(FoundDirectory { id, whole_since });
+            found.push(FoundDirectory { id: id_of(directory)?, whole_since });
         }
     }
     Ok(found)
