@@ -152,6 +152,30 @@ def test_a_restore_of_the_controllers_does_not_let_an_outdated_log_directory_sta
         assert read(controller, "records", "after") == RECORDS
 
 
+@Schedule(seconds=10)
+def test_a_log_directory_from_before_an_earlier_restore_is_outdated_although_its_offsets_are_higher() -> None:
+    with Cluster(voters=1, outside=1) as cluster:
+        controller, node = cluster.nodes.values()
+        [old] = log_dirs(node)
+        create(controller, "records", "2")
+        write(controller, "records", "before")
+        restored_metadata.back_up(controller, "first")
+        for number in range(30):
+            create(controller, f"forgotten-{number}", "1")
+
+        restored_metadata.restore(cluster, controller, name="first")
+        cluster.restart(controller)
+        start_with(node, node.folder / "new")
+        cluster.until_ready()
+        restored_metadata.back_up(controller, "second")
+
+        restored_metadata.restore(cluster, controller, name="second")
+        cluster.restart(controller)
+        start_with(node, old)
+        assert node.process.wait(60) != 0
+        assert f"{old} may have an outdated copy" in node.log
+
+
 def test_a_repair_without_old_copies_still_saves_a_batch_whose_offsets_are_in_doubt() -> None:
     with Cluster(voters=1) as cluster:
         node = cluster.nodes[1]

@@ -53,7 +53,7 @@ pub(super) async fn catch_up(config: &BrokerConfig, cluster: &Cluster) -> Result
 pub(super) fn has_run_after_backup(config: &BrokerConfig, image: &MetadataImage) -> Result<bool, NodeError> {
     let position = read_note(config)?.and_then(|note| note.position);
     let saved_epoch = image.broker(config.node_id).map(|saved| saved.epoch).filter(|at| image.was_restored_after(*at));
-    Ok(position.zip(saved_epoch).is_some_and(|(position, saved_epoch)| position.offset >= saved_epoch))
+    Ok(position.zip(saved_epoch).is_some_and(|(position, saved_epoch)| position.is_after(image, saved_epoch)))
 }
 
 fn read_note(config: &BrokerConfig) -> Result<Option<Note>, NodeError> {

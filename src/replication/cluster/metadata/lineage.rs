@@ -141,6 +141,13 @@ impl Position {
         Some(Self { offset: image.offset(), writer_id: last.id, writer_offset: last.first_offset, restored_at_ms })
     }
 
+    /// Whether it was reached after this offset of `image`. A restore uses offsets again, so they alone do not tell.
+    pub fn is_after(self, image: &MetadataImage, offset: i64) -> bool {
+        let earlier = image.member_notes().writers.leaders.iter().filter(|writer| writer.first_offset <= offset);
+        let restored_at_ms = earlier.rev().find_map(|writer| writer.restored_at_ms).unwrap_or(0);
+        self.offset >= offset && self.restored_at_ms >= restored_at_ms
+    }
+
     /// Whether `image` has all changes up to here.
     pub fn is_within(self, image: &MetadataImage) -> bool {
         self.offset <= image.offset() && !Lineage::from(self).contradicts(image)
