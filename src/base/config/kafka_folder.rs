@@ -96,6 +96,11 @@ pub fn is_of_kafka(log_dir: &Path) -> bool {
     !has(&OWN) && (KAFKAS.iter().any(has) || existing_home(log_dir).is_some() || is_of_zookeeper())
 }
 
+/// As [`is_of_kafka`], for a check that no error may switch off. `true` if the disk does not answer.
+pub fn may_be_of_kafka(log_dir: &Path) -> bool {
+    !log_dir.join(OWN).is_there() && KAFKAS.iter().any(|name| log_dir.join(name).may_be_there())
+}
+
 /// Where Ottla's files of a log directory are.
 pub fn home_of(log_dir: &Path) -> PathBuf {
     if is_of_kafka(log_dir) { existing_home(log_dir).unwrap_or_else(|| log_dir.join(HOME)) } else { log_dir.to_owned() }

@@ -1,6 +1,7 @@
 //! `ottla container`: called by the start scripts of the container image. It turns environment variables into a properties
 //! file for the broker, as the scripts of Kafka's images do.
 
+use super::leftover_variables::Files;
 use super::mounts::Mounts;
 use super::{Switches, data_folder, image_guess, leftover_variables, registry_proxy, zookeeper};
 use crate::config::container::client_auth::{self, is_stricter, old_image_asks_for_certificates};
@@ -86,12 +87,20 @@ pub(super) fn is_written(path: &Path) -> bool {
 
 fn is_users(path: &str, mounts: &Mounts) -> bool {
     let path = Path::new(path);
-    path.is_file() && (mounts.has(path) || !(is_written(path) || is_sample(path)))
+    may_be_file(path) && (mounts.has(path) || !(is_written(path) || is_sample(path)))
+}
+
+/// A file that cannot be looked at may be what closes the broker. So it counts, and the start fails when it reads it.
+fn may_be_file(path: &Path) -> bool {
+    match path.metadata() {
+        Ok(found) => found.is_file(),
+        Err(error) => !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
+    }
 }
 
 fn is_ubuntus_file_mounted() -> bool {
     let path = Path::new("/etc/kafka/server.properties");
-    path.is_file() && !fs::read(path).is_ok_and(|bytes| bytes.starts_with(b"#!/opt/ottla/ubuntu"))
+    may_be_file(path) && !fs::read(path).is_ok_and(|bytes| bytes.starts_with(b"#!/opt/ottla/ubuntu"))
 }
 
 /// Before Kafka 4, the sample `config/server.properties` was for ZooKeeper. Commands for Strimzi's image override it.
@@ -224,7 +233,9 @@ pub(super) fn configure(
         data_folder::set_for(image, &mut settings, data_folder::User::NewBroker)?;
     }
     if image == Some(ContainerImage::Bitnami) {
-        leftover_variables::check(&settings, mounted, &variables)?;
+        let mounts = Mounts::of_this_process();
+        let unread = image_guess::file_for_other_image(|path| is_users(path, &mounts));
+        leftover_variables::check(&settings, Files { mounted, unread }, &variables)?;
     }
     if let (Some((variable, address)), false) = (of_java_agent, settings.contains("metrics.address")) {
         eprintln!("ottla: metrics are served at {address}, the address of Prometheus' Java agent in {variable}");
@@ -507,6 +518,12 @@ mod tests {
         let (mounted, output) = (unreachable.join("server.properties"), folder.path().join("out"));
         let error = configure(Some(&mounted), None, &output, Vec::new()).unwrap_err().to_string();
         assert!(error.contains("server.properties") && !output.exists(), "{error}");
+
+        assert!(is_users(mounted.to_str().unwrap(), &Mounts::default()), "it decides whose rules apply");
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/image/rootfs/opt/ottla/own-file");
+        let mut bash = Command::new("bash");
+        bash.args(["-euc", r#". "$0"; ottla_mounted_file "$@""#, script]).args([&output, &output, &mounted]);
+        assert_eq!(String::from_utf8(bash.output().unwrap().stdout).unwrap().trim(), mounted.to_str().unwrap());
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! if nothing speaks against it.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use super::mounts::Mounts;
 use crate::config::ConfigError;
@@ -13,6 +14,10 @@ use crate::config::java_options;
 
 type Environment = BTreeMap<String, String>;
 
+const APACHES_FILE: &str = "/mnt/shared/config/server.properties";
+/// The images of Apache and wurstmeister read it.
+const SHARED_FILE: &str = "/opt/kafka/config/server.properties";
+
 const OWN_FILES: [(&str, ContainerImage); 7] = [
     ("/bitnami/kafka/config/server.properties", Bitnami),
     ("/opt/bitnami/kafka/config/server.properties", Bitnami),
@@ -20,7 +25,7 @@ const OWN_FILES: [(&str, ContainerImage); 7] = [
     ("/bitnami/kafka/config/kafka_jaas.conf", Bitnami),
     ("/opt/bitnami/kafka/config/kafka_jaas.conf", Bitnami),
     ("/opt/bitnami/kafka/conf/kafka_jaas.conf", Bitnami),
-    ("/mnt/shared/config/server.properties", Apache),
+    (APACHES_FILE, Apache),
 ];
 
 /// Whose rules apply, and why. `is_users` tells whether the user has put a file at a path.
@@ -36,7 +41,7 @@ pub(super) fn guess(
     }
 
     let has_zookeeper = environment.contains_key("KAFKA_ZOOKEEPER_CONNECT");
-    let shared_place = ("/opt/kafka/config/server.properties", if has_zookeeper { Wurstmeister } else { Apache });
+    let shared_place = (SHARED_FILE, if has_zookeeper { Wurstmeister } else { Apache });
     if let Some((path, image)) = OWN_FILES.into_iter().chain([shared_place]).find(|(path, _)| is_users(path)) {
         return Ok((image, Some(format!("{path} exists"))));
     }
@@ -49,6 +54,11 @@ pub(super) fn guess(
     }
 
     Ok(if could_start(hinted, environment) { by_hint } else { (usual, None) })
+}
+
+/// A file of the user that other images read, and Bitnami's rules do not.
+pub(super) fn file_for_other_image(is_users: impl Fn(&str) -> bool) -> Option<&'static Path> {
+    [APACHES_FILE, SHARED_FILE].into_iter().find(|path| is_users(path)).map(Path::new)
 }
 
 /// Whether other rules would drop a setting.

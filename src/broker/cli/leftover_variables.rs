@@ -1,14 +1,16 @@
 //! Under Bitnami's rules, Ottla reads both `KAFKA_CFG_X` and `KAFKA_X`. Each real image ignores one of the two, so compose
 //! files carry old values in it. Such a value must not delete records, or let more clients in, when Ottla adopts them.
 
+mod entrances;
+
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
 use crate::adopt::Adopted;
-use crate::config::container::client_auth::{self, is_stricter};
 use crate::config::container::{ContainerImage, RULES, is_for_logins};
-use crate::config::{BrokerConfig, ConfigError, Origin, Settings, TopicConfig, kafka_folder};
+use crate::config::{BrokerConfig, ConfigError, Origin, Settings, TopicConfig, kafka_folder, meta_properties};
+use crate::types::path_ext::PathExt;
+use entrances::has_more_entrances;
 
 /// Without `KAFKA_` or `KAFKA_CFG_`.
 const OF_RETENTION: [&str; 9] = [
@@ -26,12 +28,14 @@ const OF_ACCESS: [&str; 3] = ["AUTHORIZER_CLASS_NAME", "ALLOW_EVERYONE_IF_NO_ACL
 /// The ends of the names that decide who logs in, and as whom. They may have a listener's prefix.
 const OF_LOGINS: [&str; 3] = ["SASL_JAAS_CONFIG", "SSL_PRINCIPAL_MAPPING_RULES", "PRINCIPAL_TO_LOCAL_RULES"];
 /// The ends of the names that decide where clients connect, and what they may show there.
-const OF_ENTRANCES: [&str; 5] = [
+const OF_ENTRANCES: [&str; 7] = [
     "LISTENERS",
     "LISTENER_SECURITY_PROTOCOL_MAP",
     "SASL_ENABLED_MECHANISMS",
     "SSL_TRUSTSTORE_LOCATION",
     "SSL_TRUSTSTORE_CERTIFICATES",
+    "TRUSTSTORE_FILE",
+    "CLIENT_AUTH",
 ];
 /// Kafka needs one of these.
 const OF_METADATA: [&str; 2] = ["PROCESS_ROLES", "ZOOKEEPER_CONNECT"];
@@ -44,32 +48,38 @@ const ALIASES: [&str; 5] = [
     "LISTENER_SECURITY_PROTOCOL_MAP",
 ];
 
-const MECHANISMS: &str = "sasl.enabled.mechanisms";
-
 const PLAIN: &str = "KAFKA_";
 const BITNAMI: &str = "KAFKA_CFG_";
+/// Only Bitnami's image reads these, too. They have no other spelling.
+const BITNAMI_TLS: &str = "KAFKA_TLS_";
+
+/// The user's properties files.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Files<'a> {
+    /// The one that Bitnami's rules have found.
+    pub mounted: Option<&'a Path>,
+    /// One at the place of another image.
+    pub unread: Option<&'a Path>,
+}
 
 /// Refuses the first start on Kafka's records if a variable that Kafka has ignored would keep less, or allow more.
-pub(super) fn check(
-    settings: &Settings,
-    file: Option<&Path>,
-    variables: &[(String, String)],
-) -> Result<(), ConfigError> {
+pub(super) fn check(settings: &Settings, files: Files, variables: &[(String, String)]) -> Result<(), ConfigError> {
     let key = if settings.contains("log.dirs") { "log.dirs" } else { "log.dir" };
-    let Some(folder) = settings.get(key).and_then(|all| all.split(',').next()).map(Path::new) else { return Ok(()) };
-    if !kafka_folder::is_of_kafka(folder) {
-        return Ok(());
-    }
+    let Some(folder) = kafkas_folder(settings.get(key).unwrap_or_default()) else { return Ok(()) };
 
     // Kafka has used this folder, so its image has read the setting that names it.
     let was_bitnami = folder.starts_with("/bitnami")
-        || names_metadata_only_for_bitnami(file, variables)?
+        || names_metadata_only_for_bitnami(files.unread.or(files.mounted), variables)?
         || match settings.origin(key) {
             Some(Origin::Environment(variable)) => variable != "KAFKA_LOG_DIRS" && variable != "KAFKA_LOG_DIR",
             Some(Origin::File(_)) => true,
             _ => false,
         };
-    let Err(refusal) = check_users(was_bitnami, settings, variables)
+    let unread = files.unread.filter(|_| !was_bitnami);
+    let file = unread.or(files.mounted);
+    let Err(refusal) = unread
+        .map_or(Ok(()), |file| check_unread_file(settings, file, variables))
+        .and_then(|()| check_users(was_bitnami, settings, variables))
         .and_then(|()| check_against(was_bitnami, settings, file, variables))
         .and_then(|()| check_entrances(was_bitnami, settings, file, variables))
     else {
@@ -80,6 +90,16 @@ pub(super) fn check(
     let is_pending = |config| Adopted::is_pending(&config).unwrap_or_else(|error| !error.is_refusal());
     let is_swap = !kafka_folder::home_of(folder).exists() || BrokerConfig::new(settings.clone()).is_ok_and(is_pending);
     if is_swap { Err(refusal) } else { Ok(()) }
+}
+
+/// The first of these log directories that Kafka has used. One that does not answer counts too, unless this is a
+/// broker of Ottla with a failed disk.
+fn kafkas_folder(log_dirs: &str) -> Option<&Path> {
+    let folders = || log_dirs.split(',').map(str::trim).filter(|name| !name.is_empty()).map(Path::new);
+    let is_ottlas = || folders().any(|folder| folder.join(meta_properties::OWN).is_there());
+
+    let known = folders().find(|folder| kafka_folder::is_of_kafka(folder));
+    known.or_else(|| folders().find(|folder| kafka_folder::may_be_of_kafka(folder)).filter(|_| !is_ottlas()))
 }
 
 /// No other image could have started then, whichever variable names the folder.
@@ -96,6 +116,31 @@ fn names_metadata_only_for_bitnami(file: Option<&Path>, variables: &[(String, St
         names.any(|name| OF_METADATA.contains(&name))
     };
     Ok(is_set(BITNAMI) && !is_set(PLAIN))
+}
+
+/// One leftover variable is enough to choose Bitnami's rules. They leave out the whole file that Kafka has read.
+fn check_unread_file(settings: &Settings, file: &Path, variables: &[(String, String)]) -> Result<(), ConfigError> {
+    let mut of_kafka = Settings::default();
+    of_kafka.load_file(file)?;
+    let read = variables.iter().filter(|(variable, _)| ignored_name(false, variable).is_none()).cloned();
+    of_kafka.load_environment(read.chain([rules_of(ContainerImage::Apache)]))?;
+
+    let drops_logins = has_other_logins(&of_kafka, settings);
+    let harm = if keeps_less(&retention_of(settings)?, &retention_of(&of_kafka)?) {
+        "keep less"
+    } else if drops_logins || allows_more(settings, &of_kafka) || has_more_entrances(settings, &of_kafka) {
+        "allow more"
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError::Relation(format!(
+        "Ottla follows the rules of Bitnami's image here. They ignore {}, so Ottla would {harm} than Kafka. Name Kafka's image in {RULES}: apache or wurstmeister. If Kafka has ignored that file too, remove it",
+        file.display()
+    )))
+}
+
+fn rules_of(image: ContainerImage) -> (String, String) {
+    (RULES.to_owned(), image.name().to_owned())
 }
 
 /// Only Bitnami's image makes users of `KAFKA_CLIENT_USERS` and its like.
@@ -141,7 +186,7 @@ fn check_against(
     Err(refusal(was_bitnami, &leftovers, harm))
 }
 
-/// As [`check_against`], for listeners, SASL mechanisms and truststores.
+/// As [`check_against`], for listeners, SASL mechanisms and client certificates.
 fn check_entrances(
     was_bitnami: bool,
     settings: &Settings,
@@ -149,7 +194,7 @@ fn check_entrances(
     variables: &[(String, String)],
 ) -> Result<(), ConfigError> {
     let is_checked = |name: &str| OF_ENTRANCES.iter().any(|end| name.ends_with(end));
-    let leftovers = in_force(settings, &|variable| ignored_name(was_bitnami, variable).is_some_and(is_checked));
+    let mut leftovers = in_force(settings, &|variable| ignored_name(was_bitnami, variable).is_some_and(is_checked));
     if leftovers.is_empty() {
         return Ok(());
     }
@@ -160,9 +205,15 @@ fn check_entrances(
     let mut of_kafka = Settings::default();
     file.map_or(Ok(()), |path| of_kafka.load_file(path))?;
     // If Kafka could not have started without these variables, people have added them for Ottla.
-    let could_start = of_kafka.load_environment(read.chain([(RULES.to_owned(), image.name().to_owned())])).is_ok();
+    let could_start = of_kafka.load_environment(read.chain([rules_of(image)])).is_ok();
 
-    if could_start && has_more_entrances(settings, &of_kafka) {
+    // Without a key, the other image has served no TLS. So it was Bitnami's after all that has read these.
+    let is_of_key = |key: &str| key.ends_with("ssl.keystore.location") || key.ends_with("ssl.keystore.key");
+    if !of_kafka.iter().any(|(key, _)| is_of_key(key)) {
+        leftovers.retain(|variable| !variable.starts_with(BITNAMI_TLS));
+    }
+
+    if could_start && !leftovers.is_empty() && has_more_entrances(settings, &of_kafka) {
         return Err(refusal(was_bitnami, &leftovers, "allow more"));
     }
     Ok(())
@@ -170,11 +221,12 @@ fn check_entrances(
 
 /// The name without its prefix, if Kafka's image has ignored the variable.
 fn ignored_name(was_bitnami: bool, variable: &str) -> Option<&str> {
+    let of_bitnami = variable.strip_prefix(BITNAMI).or_else(|| variable.strip_prefix(BITNAMI_TLS));
     if !was_bitnami {
-        return variable.strip_prefix(BITNAMI);
+        return of_bitnami;
     }
-    // The longer prefix begins with the shorter one.
-    variable.strip_prefix(PLAIN).filter(|name| !variable.starts_with(BITNAMI) && !ALIASES.contains(name))
+    // The longer prefixes begin with the shorter one.
+    variable.strip_prefix(PLAIN).filter(|name| of_bitnami.is_none() && !ALIASES.contains(name))
 }
 
 fn in_force(settings: &Settings, is_wanted: &dyn Fn(&str) -> bool) -> Vec<String> {
@@ -188,72 +240,15 @@ fn in_force(settings: &Settings, is_wanted: &dyn Fn(&str) -> bool) -> Vec<String
 
 fn refusal(was_bitnami: bool, leftovers: &[String], harm: &str) -> ConfigError {
     let read_prefix = if was_bitnami { BITNAMI } else { PLAIN };
+    let other_name = if leftovers.iter().any(|variable| variable.starts_with(BITNAMI_TLS)) {
+        "name it after Kafka's key, as in KAFKA_SSL_TRUSTSTORE_LOCATION,".to_owned()
+    } else {
+        format!("let its name begin with {read_prefix}")
+    };
     ConfigError::Relation(format!(
-        "the image that has written these records ignores {}, but Ottla would {harm} because of that. Remove the variable, or let its name begin with {read_prefix} if you mean it",
+        "the image that has written these records ignores {}, but Ottla would {harm} because of that. Remove the variable, or {other_name} if you mean it",
         leftovers.join(" and ")
     ))
-}
-
-/// A listener as its clients see it.
-struct Entrance<'a> {
-    settings: &'a Settings,
-    name: String,
-    port: &'a str,
-    protocol: String,
-}
-
-impl<'a> Entrance<'a> {
-    fn all(settings: &'a Settings) -> Vec<Self> {
-        let items = |key| settings.get(key).unwrap_or_default().split(',').map(str::trim);
-        let entrance = |listener: &'a str| {
-            let (name, address) = listener.split_once("://")?;
-            let mut map = items("listener.security.protocol.map").filter_map(|entry| entry.split_once(':'));
-            let protocol = map.find(|(mapped, _)| mapped.trim().eq_ignore_ascii_case(name)).map_or(name, |one| one.1);
-            let port = address.rsplit_once(':')?.1;
-            Some(Self { settings, name: name.to_lowercase(), port, protocol: protocol.trim().to_uppercase() })
-        };
-        items("listeners").filter_map(entrance).collect()
-    }
-
-    fn get(&self, key: &str) -> Option<&'a str> {
-        let own = self.settings.get(&format!("listener.name.{}.{key}", self.name));
-        own.or_else(|| self.settings.get(key)).map(str::trim).filter(|value| !value.is_empty())
-    }
-
-    fn has_login(&self) -> bool {
-        self.protocol.starts_with("SASL")
-    }
-
-    fn is_encrypted(&self) -> bool {
-        self.protocol.ends_with("SSL")
-    }
-
-    fn mechanisms(&self) -> BTreeSet<&'a str> {
-        self.get(MECHANISMS).unwrap_or("GSSAPI").split(',').map(str::trim).collect()
-    }
-
-    /// Two paths may lead to one file, or to copies of it.
-    fn trusts_the_same_as(&self, other: &Self) -> bool {
-        let [own, others] = [self, other].map(|one| one.get("ssl.truststore.location"));
-        let [own_bytes, other_bytes] = [own, others].map(|path| fs::read(path?).ok());
-        let has_same_file = own == others || (own_bytes.is_some() && own_bytes == other_bytes);
-        has_same_file && self.get("ssl.truststore.certificates") == other.get("ssl.truststore.certificates")
-    }
-
-    fn admits_no_more_than(&self, other: &Self) -> bool {
-        let asks_for_certificates =
-            self.is_encrypted() && self.get(client_auth::KEY).is_some_and(|value| is_stricter(value, "none"));
-        self.port == other.port
-            && self.protocol == other.protocol
-            && (!self.has_login() || self.mechanisms().is_subset(&other.mechanisms()))
-            && (!asks_for_certificates || self.trusts_the_same_as(other))
-    }
-}
-
-fn has_more_entrances(one: &Settings, other: &Settings) -> bool {
-    let known = Entrance::all(other);
-    let was_closed = known.iter().any(|entrance| entrance.has_login() || entrance.is_encrypted());
-    was_closed && Entrance::all(one).iter().any(|new| !known.iter().any(|old| new.admits_no_more_than(old)))
 }
 
 /// The other settings may be incomplete.
@@ -273,8 +268,9 @@ fn allows_more(one: &Settings, other: &Settings) -> bool {
     let others = text(other, "super.users");
     let is_new = |user: &str| !user.trim().is_empty() && others.split(';').all(|known| known.trim() != user.trim());
 
-    let had_authorizer = !text(other, "authorizer.class.name").is_empty();
-    had_authorizer && ((allows_all(one) && !allows_all(other)) || text(one, "super.users").split(';').any(is_new))
+    let has_authorizer = |settings| !text(settings, "authorizer.class.name").is_empty();
+    let has_new_super_user = text(one, "super.users").split(';').any(is_new);
+    has_authorizer(other) && (!has_authorizer(one) || (allows_all(one) && !allows_all(other)) || has_new_super_user)
 }
 
 fn is_of_logins(name: &str) -> bool {
@@ -305,6 +301,7 @@ fn keeps_less(one: &BrokerConfig, other: &BrokerConfig) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     fn read(given: &str) -> (Settings, Vec<(String, String)>) {
         let pairs = given.split(' ').chain(["OTTLA_IMAGE=bitnami"]).filter_map(|pair| pair.split_once('='));
@@ -372,7 +369,25 @@ mod tests {
             "KAFKA_LOG_DIRS=DIR KAFKA_ADVERTISED_LISTENERS=SASL_PLAINTEXT://a:1 KAFKA_SASL_ENABLED_MECHANISMS=GSSAPI";
         let bitnami_alias =
             "KAFKA_LOG_DIRS=DIR KAFKA_ADVERTISED_LISTENERS=SASL_PLAINTEXT://a:1 KAFKA_CFG_ZOOKEEPER_CONNECT=a:3";
+        let apache_tls =
+            "KAFKA_LOG_DIRS=DIR KAFKA_LISTENERS=SSL://:1 KAFKA_SSL_KEYSTORE_LOCATION=DIR/kafka.keystore.jks";
+        let apache_mtls = &*format!("{apache_tls} KAFKA_SSL_CLIENT_AUTH=required");
+        let trusting = &*format!("{apache_mtls} KAFKA_SSL_TRUSTSTORE_LOCATION=DIR/copy.jks");
+        let tls_by_aliases = "KAFKA_LOG_DIRS=DIR KAFKA_MOUNTED_CONF_DIR=DIR KAFKA_LISTENERS=SSL://:1";
+        let local = "KAFKA_LOG_DIRS=DIR KAFKA_HOST_NAME=127.0.0.1";
         for (base, more, is_refused) in [
+            (apache_mtls, "KAFKA_TLS_TRUSTSTORE_FILE=DIR/old.jks", true),
+            (apache_tls, "KAFKA_TLS_TRUSTSTORE_FILE=DIR/old.jks KAFKA_TLS_CLIENT_AUTH=none", false),
+            (trusting, "KAFKA_TLS_TRUSTSTORE_FILE=DIR/old.jks", false),
+            (trusting, "KAFKA_TLS_SSL_CLIENT_AUTH=none", true),
+            (trusting, "KAFKA_CFG_LISTENER_NAME_SSL_SSL_CLIENT_AUTH=requested", true),
+            (trusting, "KAFKA_TLS_SSL_CLIENT_AUTH=required", false),
+            (tls, "KAFKA_TLS_TRUSTSTORE_FILE=DIR/old.jks", false),
+            (tls, "KAFKA_TLS_SSL_CLIENT_AUTH=none", false),
+            (tls_by_aliases, "KAFKA_TLS_TRUSTSTORE_FILE=DIR/old.jks", false),
+            (local, "KAFKA_CFG_LISTENERS=PLAINTEXT://:9092", true),
+            (local, "KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://a:9092", true),
+            (local, "KAFKA_CFG_LISTENERS=PLAINTEXT://localhost:9092", false),
             (tls, "KAFKA_SSL_TRUSTSTORE_LOCATION=DIR/old.jks", true),
             (tls, "KAFKA_LISTENER_NAME_SSL_SSL_TRUSTSTORE_LOCATION=DIR/old.jks", true),
             (tls, "KAFKA_SSL_TRUSTSTORE_CERTIFICATES=old", true),
@@ -393,7 +408,49 @@ mod tests {
         ] {
             let given = format!("{base} {more}").replace("=DIR", &format!("={}", folder.path().display()));
             let (settings, variables) = read(&given);
-            assert_eq!(check(&settings, None, &variables).is_err(), is_refused, "{given}");
+            assert_eq!(check(&settings, Files::default(), &variables).is_err(), is_refused, "{given}");
+        }
+    }
+
+    #[test]
+    fn a_leftover_variable_does_not_hide_the_file_that_kafka_has_read() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("recovery-point-offset-checkpoint"), "0\n0\n").unwrap();
+        let file = folder.path().join("server.properties");
+
+        let leftover = "KAFKA_CFG_NUM_PARTITIONS=1";
+        let local = "listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://:2\ncontroller.listener.names=CONTROLLER";
+        for (text, more, is_refused) in [
+            ("log.retention.ms=-1", leftover, true),
+            ("log.retention.ms=-1", "KAFKA_CFG_LOG_RETENTION_HOURS=-1", false),
+            ("log.retention.ms=-1", "KAFKA_CFG_PROCESS_ROLES=broker", false),
+            ("authorizer.class.name=a", leftover, true),
+            ("listeners=SASL_PLAINTEXT://:9092", leftover, true),
+            ("listeners=PLAINTEXT://:9092", leftover, false),
+            (local, "KAFKA_CFG_LISTENERS=PLAINTEXT://0.0.0.0:1", true),
+            (local, "KAFKA_CFG_LISTENERS=PLAINTEXT://[::1]:1", false),
+            ("listeners=SASL_PLAINTEXT://a:1", "KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:1", true),
+        ] {
+            fs::write(&file, text).unwrap();
+            let (settings, variables) = read(&format!("KAFKA_LOG_DIRS={} {more}", folder.path().display()));
+            let files = Files { mounted: None, unread: Some(&file) };
+            assert_eq!(check(&settings, files, &variables).is_err(), is_refused, "{text} with {more}");
+        }
+    }
+
+    #[test]
+    fn an_empty_or_failing_disk_does_not_switch_the_check_off() {
+        let root = tempfile::tempdir().unwrap();
+        for (name, file) in [("kafkas", "recovery-point-offset-checkpoint"), ("ottlas", meta_properties::OWN)] {
+            fs::create_dir(root.path().join(name)).unwrap();
+            fs::write(root.path().join(name).join(file), "").unwrap();
+        }
+        std::os::unix::fs::symlink("failing", root.path().join("failing")).unwrap();
+
+        for (folders, is_refused) in [("/new,/kafkas", true), ("/failing", true), ("/failing,/ottlas", false)] {
+            let folders = folders.replace('/', &format!("{}/", root.path().display()));
+            let (settings, variables) = read(&format!("KAFKA_CFG_LOG_DIRS={folders} KAFKA_LOG_RETENTION_MS=5"));
+            assert_eq!(check(&settings, Files::default(), &variables).is_err(), is_refused, "{folders}");
         }
     }
 
@@ -415,21 +472,21 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (settings, variables) =
             read(&format!("KAFKA_CFG_LOG_DIRS={} KAFKA_LOG_RETENTION_MS=5", folder.path().display()));
-        assert!(check(&settings, None, &variables).is_ok());
+        assert!(check(&settings, Files::default(), &variables).is_ok());
 
         std::fs::write(folder.path().join("recovery-point-offset-checkpoint"), "0\n0\n").unwrap();
-        let refusal = check(&settings, None, &variables).unwrap_err().to_string();
+        let refusal = check(&settings, Files::default(), &variables).unwrap_err().to_string();
         assert!(refusal.contains("ignores KAFKA_LOG_RETENTION_MS"), "{refusal}");
 
         let (of_others, all) = read(&format!("KAFKA_LOG_DIRS={} KAFKA_LOG_RETENTION_MS=5", folder.path().display()));
-        assert!(check(&of_others, None, &all).is_ok(), "Bitnami has not written this folder");
+        assert!(check(&of_others, Files::default(), &all).is_ok(), "Bitnami has not written this folder");
 
         // An empty home is left of a swap that has not got far.
         let home = folder.path().join(kafka_folder::HOME);
         std::fs::create_dir(&home).unwrap();
-        assert!(check(&settings, None, &variables).is_err());
+        assert!(check(&settings, Files::default(), &variables).is_err());
 
         std::fs::create_dir(home.join("quorum")).unwrap();
-        assert!(check(&settings, None, &variables).is_ok());
+        assert!(check(&settings, Files::default(), &variables).is_ok());
     }
 }

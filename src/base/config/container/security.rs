@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 const BITNAMI_CERTIFICATES: &str = "/opt/bitnami/kafka/config/certs";
 const BITNAMI_FOLDER: &str = "/bitnami/kafka/config";
 
+const TRUSTSTORE_FILE: &str = "KAFKA_TLS_TRUSTSTORE_FILE";
+
 const MECHANISMS: &[&str] = &["plain", "scram-sha-256", "scram-sha-512", "oauthbearer", "gssapi"];
 
 /// A user to create at the first start, for logins by SCRAM.
@@ -180,11 +182,12 @@ fn derive_tls(reading: &mut Reading) -> Result<(), ConfigError> {
         }
     }
     if !reading.is_property_set(&["ssl.truststore.location", "ssl.truststore.certificates"]) {
-        let store = match reading.get("KAFKA_TLS_TRUSTSTORE_FILE") {
-            Some(path) => PathBuf::from(path),
-            None => needed(reading, &format!("kafka.truststore.{end}"))?,
-        };
-        reading.set_default("ssl.truststore.location", &store.to_string_lossy());
+        if let Some(path) = reading.get(TRUSTSTORE_FILE).map(str::to_owned) {
+            reading.set("ssl.truststore.location", &path, TRUSTSTORE_FILE)?;
+        } else {
+            let store = needed(reading, &format!("kafka.truststore.{end}"))?;
+            reading.set_default("ssl.truststore.location", &store.to_string_lossy());
+        }
         if is_pem {
             reading.set_default("ssl.truststore.type", "PEM");
         } else {
