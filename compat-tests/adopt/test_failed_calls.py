@@ -59,3 +59,35 @@ def test_failed_calls_lose_nothing(step: str, failing: pathlib.Path, tmp_path: p
                 assert content.observe(site.bootstrap) == expected
                 broker.kill()
         assert rounds > 0, "the library does not see the calls"
+
+
+@pytest.mark.parametrize("has_adopted_anew", [False, True])
+def test_failed_calls_let_no_disk_of_an_earlier_adoption_in(has_adopted_anew: bool, failing: pathlib.Path, tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        node, added, note = site.node, tmp_path / "added", tmp_path / "has-failed"
+        node.folders.append(added)
+        with site.ottla():
+            pass
+        node.folders.remove(added)
+        node.adopt("--keep", "kafka")
+        if has_adopted_anew:
+            with site.ottla():
+                pass
+        node.folders.append(added)
+        siblings = (added / ".log.dirs").read_text()
+        saved = shutil.copytree(node.folders[0], tmp_path / "saved")
+
+        for number in itertools.count(1, BURST):
+            note.unlink(missing_ok=True)
+            calls = [f"FAIL_IN={added}", f"FAIL_AT={number}", f"FAIL_COUNT={BURST}", f"FAIL_NOTE={note}"]
+            victim = site.spawn("victim", ["env", f"LD_PRELOAD={failing}", *calls, OTTLA, "serve", node.properties()])
+            until("its end", lambda: victim.process.poll() is not None or "is offline" in victim.log() or brokers.serves(node.port), 0.01)
+            victim.kill()
+            # The disk may stay offline. A broker that takes it in notes its neighbours there.
+            assert (added / ".log.dirs").read_text() == siblings, f"from call {number} on"
+            if not note.exists():
+                break
+            shutil.rmtree(node.folders[0])
+            shutil.copytree(saved, node.folders[0])
+        assert number > 1, "the library does not see the calls"
+        assert ("from different adoptions" if has_adopted_anew else "has data of Ottla") in victim.log()

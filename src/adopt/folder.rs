@@ -18,7 +18,7 @@ use crate::cluster::metadata::apply::apply;
 use crate::cluster::{Delta, Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, KafkaIdentity, configured, folder_name};
-use crate::config::meta_properties::{OWN, QUORUM, all_ids, siblings, try_all_ids, try_siblings};
+use crate::config::meta_properties::{OWN, QUORUM, try_all_ids, try_siblings};
 use crate::store::disk::{DiskStore, StoreOptions, has_records};
 use crate::store::{RecordStore, continuity, spare};
 use crate::types::id::uuid_text;
@@ -387,16 +387,7 @@ struct Neighbour<'a> {
 impl<'a> Neighbour<'a> {
     fn read(folder: &'a Folder) -> Result<Self, AdoptError> {
         let home = &folder.home;
-        if folder.is_kafkas() {
-            return Ok(Self {
-                folder,
-                ids: try_all_ids(home).map_err(failed)?,
-                siblings: try_siblings(home).map_err(failed)?,
-            });
-        }
-
-        // A disk that was added later may fail and stay offline.
-        Ok(Self { folder, ids: all_ids(home), siblings: siblings(home) })
+        Ok(Self { folder, ids: try_all_ids(home).map_err(failed)?, siblings: try_siblings(home).map_err(failed)? })
     }
 
     fn knows(&self, other: &Self) -> bool {
@@ -470,8 +461,13 @@ fn check_one_broker(folders: &[Folder]) -> Result<(), AdoptError> {
 
 /// Unlike [`phase_of_all`], this also notices the absence of a disk that was added after the swap.
 pub(super) fn check_all_there(present: &[Folder], is_forced: bool) -> Result<(), AdoptError> {
-    let more = present.iter().map(|folder| siblings(&folder.home)).find(|used| used.len() > present.len());
-    let Some(used) = more.filter(|_| !is_forced) else { return Ok(()) };
+    if is_forced {
+        return Ok(());
+    }
+
+    let noted = present.iter().map(|folder| try_siblings(&folder.home).map_err(failed));
+    let noted = noted.collect::<Result<Vec<_>, _>>()?;
+    let Some(used) = noted.iter().find(|used| used.len() > present.len()) else { return Ok(()) };
 
     let used = some_of(used.iter().map(|(_, path)| configured(path).display()));
     refuse(format!("Ottla has used these folders: {used}. Name all of them. If one is lost for good, add --force"))

@@ -7,10 +7,10 @@ use std::path::Path;
 
 use super::folder::{Folder, Phase, State, check_all_there, check_one_adoption, lock_all, phase_of_all, states};
 use super::guards::{self, Guards};
-use super::{AdoptError, at, borrowed, kraft, names, records, refuse, some_of};
+use super::{AdoptError, at, borrowed, failed, kraft, names, records, refuse, some_of};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, folder_name};
-use crate::config::meta_properties::siblings;
+use crate::config::meta_properties::try_siblings;
 use crate::records::KafkasFiles;
 use crate::types::path_ext::PathExt;
 
@@ -110,7 +110,8 @@ fn replace_lost_states(folders: &[Folder]) -> Result<(), AdoptError> {
 
 /// What the other files of a folder tell.
 fn guessed_state(folder: &Folder, named: &[Folder]) -> Result<State, AdoptError> {
-    let used: Vec<Folder> = siblings(&folder.home).into_iter().map(|(_, home)| Folder::at(home)).collect();
+    let used = try_siblings(&folder.home).map_err(failed)?;
+    let used: Vec<Folder> = used.into_iter().map(|(_, home)| Folder::at(home)).collect();
     let all = if used.len() > named.len() { used } else { named.to_vec() };
 
     Ok(State {

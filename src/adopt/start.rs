@@ -1,6 +1,7 @@
 //! What a start does in Kafka's log directories, before the node opens anything.
 
 use std::fs::File;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tracing::{info, warn};
 
@@ -44,13 +45,21 @@ impl Adopted {
         if is_new(&adopted.folders)? {
             adopted.adopt(config)?;
         } else {
-            if !adopted.folders.is_empty() {
-                // With the disks that were added after the swap.
-                check_one_adoption(&Folder::present(config))?;
-            }
             adopted.resume(config)?;
         }
         Ok(adopted)
+    }
+
+    /// Checks the disks that were added after the swap, too. `homes` are those that the node is going to use: a failed disk
+    /// stays offline, and cannot be checked.
+    ///
+    /// # Errors
+    /// A refusal, if one is left from an earlier adoption.
+    pub fn check_disks(&self, homes: &[PathBuf]) -> Result<(), AdoptError> {
+        if self.folders.is_empty() {
+            return Ok(());
+        }
+        check_one_adoption(&Vec::from_iter(homes.iter().cloned().map(Folder::at)))
     }
 
     /// Whether [`Self::open`] would begin an adoption.

@@ -284,6 +284,7 @@ impl Node {
         let adopted = adoption::prepare(&config).await?;
         let config = adopted.with_kafkas_defaults(config)?;
         let (directories, unusable) = log_dirs::find(&config)?;
+        adopted.check_disks(&directories)?;
         directories.iter().try_for_each(|directory| stays_closed::check_directory(&config, directory))?;
         directories.iter().for_each(|directory| crate::store::spare::prepare_checks(directory));
         backups::check_restore(&config, &directories)?;
