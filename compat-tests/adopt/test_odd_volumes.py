@@ -216,7 +216,8 @@ def set_checkpoint(path: pathlib.Path, offset: int | None, topic: str = "compact
 
 def write_compacted(node: Node, second_segment: dict[int, bytes], now_ms: int) -> None:
     """As a replica that has copied its log: Kafka has not noted how far that is compacted."""
-    node.changes["log.cleaner.enable"] = "false"
+    # These records are newer than the stored ZooKeeper.
+    node.changes |= {"log.cleaner.enable": "false", "ottla.adopt.allow.old.zookeeper": "true"}
     [data] = node.folders
     for file in data.glob("compacted-0/0*"):
         file.unlink()
@@ -363,6 +364,21 @@ def test_files_that_were_copied_before_a_killed_kafkas_last_write_are_refused(tm
             segment.write_bytes(batch)
             os.utime(segment, (later_s, later_s))
             site.node.adopt("--check")
+
+
+def test_a_backup_of_zookeeper_from_an_earlier_stop_of_kafka_is_refused(tmp_path: pathlib.Path) -> None:
+    with Site.stored("1.1", tmp_path) as site:
+        [data] = site.node.folders
+        next_day_s = int(max(file.stat().st_mtime for file in tmp_path.glob("zookeeper/version-2/log.*"))) + 24 * 3600
+        # A single broker raises no leader epoch when it starts again. The backup was restored after this write.
+        write_segment(data / "empty-0", 0, {0: b"later"}, next_day_s * 1000)
+        os.utime(data / "empty-0" / f"{0:020}.log", (next_day_s, next_day_s))
+        set_checkpoint(data / "recovery-point-offset-checkpoint", 1, "empty")
+        assert "ZooKeeper's files are from before this Kafka stopped" in site.node.adopt("--check", code=1)
+
+        site.node.changes["ottla.adopt.allow.old.zookeeper"] = "true"
+        with site.ottla():
+            assert content.values(site.bootstrap, "empty") == ["later"]
 
 
 def test_a_running_zookeeper_that_lacks_a_leader_epoch_is_refused(tmp_path: pathlib.Path) -> None:

@@ -43,6 +43,7 @@ pub fn read(folders: &[PathBuf]) -> Result<Tree, AdoptError> {
     for (_, path) in logs.range(first..) {
         let replayed = load(path).and_then(|log| replay(&log, &mut tree));
         if let Some(last_ms) = replayed.or_else(|what| refuse(format!("{}: {what}", path.display())))? {
+            tree.last_transaction_ms = Some(last_ms);
             // ZooKeeper's own file is older than its transactions.
             tree.copied_at_ms = made_at_ms(path)?.filter(|made_ms| *made_ms > last_ms.saturating_add(CLOCK_MARGIN_MS));
         }

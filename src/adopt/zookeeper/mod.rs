@@ -42,6 +42,9 @@ const OUTDATED_SERVER: &str = "ZooKeeper is older than Kafka's folders, so it ma
 
 /// Two volumes may have different clocks.
 pub(crate) const CLOCK_MARGIN_MS: i64 = 5000;
+/// A Kafka that is cut off from ZooKeeper goes on writing after the end of its session. Also, nothing says that the
+/// clocks of their machines agree.
+const WRITES_WITHOUT_SESSION_MS: i64 = 10 * 60 * 1000;
 
 /// How long a start waits for other Kafkas to stop. The znode of one that was killed stays for its session's timeout.
 const KAFKAS_STOP_WITHIN: Duration = Duration::from_secs(90);
@@ -70,6 +73,8 @@ pub struct Tree {
     sessions: BTreeMap<String, i64>,
     /// The id of the last transaction.
     pub zxid: i64,
+    /// Its time. Only files have it.
+    last_transaction_ms: Option<i64>,
     /// When the file with that transaction was made, if it is a copy.
     copied_at_ms: Option<i64>,
 }
@@ -102,6 +107,7 @@ impl Tree {
             sessions: self.sessions.iter().filter_map(|(path, session_id)| Some((inner(path)?, *session_id))).collect(),
             nodes: self.below(chroot).map(|(path, data)| (format!("/{path}"), data.to_vec())).collect(),
             zxid: self.zxid,
+            last_transaction_ms: self.last_transaction_ms,
             copied_at_ms: self.copied_at_ms,
         }
     }
@@ -114,17 +120,28 @@ pub(super) struct Found {
     pub notes: Vec<String>,
     /// The brokers whose sessions were open when ZooKeeper's files were copied.
     running_in_files: Vec<BrokerId>,
+    last_transaction_ms: Option<i64>,
     copied_at_ms: Option<i64>,
 }
 
 impl Found {
     /// Whether these are files that were copied before this Kafka ended.
     pub(super) fn is_early_copy(&self, node_id: BrokerId, stopped_cleanly: bool, logs: &[&KafkaLog]) -> bool {
-        // A Kafka that stops cleanly ends its session. That of a killed one stays open if ZooKeeper is killed too.
-        let has_open_session = stopped_cleanly && self.running_in_files.contains(&node_id);
         let last_write_ms = logs.iter().filter_map(|log| log.last_write_ms()).max();
-        let times = self.copied_at_ms.zip(last_write_ms);
-        has_open_session || times.is_some_and(|(copied_ms, written_ms)| copied_ms + CLOCK_MARGIN_MS < written_ms)
+        let has_written_after = |time_ms: Option<i64>, margin_ms: i64| {
+            time_ms.is_some_and(|time_ms| Some(time_ms.saturating_add(margin_ms)) < last_write_ms)
+        };
+        if has_written_after(self.copied_at_ms, CLOCK_MARGIN_MS) {
+            return true;
+        }
+
+        if self.running_in_files.contains(&node_id) {
+            // A Kafka that stops cleanly ends its session. That of a killed one stays open if ZooKeeper is killed too.
+            stopped_cleanly
+        } else {
+            // The end of a session is a transaction. So this is a backup from an earlier stop, whenever it was restored.
+            has_written_after(self.last_transaction_ms, WRITES_WITHOUT_SESSION_MS)
+        }
     }
 }
 
@@ -178,6 +195,7 @@ pub(super) fn find(
             metadata,
             notes: nodes::left_out(&tree),
             running_in_files,
+            last_transaction_ms: tree.last_transaction_ms,
             copied_at_ms: tree.copied_at_ms,
         })
     });
