@@ -247,6 +247,33 @@ def test_replicas_that_stopped_a_little_earlier_mend_a_compacted_log(tmp_path: p
             assert len(content.values(site.bootstrap, "compacted")) == 15
 
 
+def test_a_log_that_lacks_a_segment_gets_its_missing_compacted_ones_too(tmp_path: pathlib.Path) -> None:
+    with Site.stored("2.8-three", tmp_path) as site:
+        leader = site.nodes[1]
+        make_only_controller(site, leader)
+        now_ms = int(time.time() * 1000)
+        for node in site.nodes:
+            [data] = node.folders
+            write_compacted(node, {offset: b"b%d" % offset for offset in range(10, 25)}, now_ms)
+            for base in (10, 15, 20):
+                write_segment(data / "compacted-0", base, {offset: b"b%d" % offset for offset in range(base, base + 5)}, now_ms)
+            set_checkpoint(data / "cleaner-offset-checkpoint", 15)
+        # Only the second one leaves a sign.
+        for base in (10, 15):
+            for file in leader.folders[0].glob(f"compacted-0/{base:020}.*"):
+                file.unlink()
+
+        first = leader.spawn_ottla()
+        first.wait_for("it serves", lambda: brokers.serves(leader.port))
+        others = [node.spawn_ottla() for node in site.nodes if node is not leader]
+        with site.running([others[0], first, others[1]]):
+            first.wait_for("it has mended", lambda: "has all records again" in first.log())
+            until("all replicas are in sync", lambda: content.is_in_sync(site))
+            for other in others:
+                other.stop()
+            assert len(content.values(leader.bootstrap, "compacted")) == 25
+
+
 def test_no_deleted_key_comes_from_an_outdated_replica_with_a_missing_segment(tmp_path: pathlib.Path) -> None:
     with Site.stored("2.8-three", tmp_path) as site:
         outdated, leader, lost = site.nodes

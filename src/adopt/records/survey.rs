@@ -81,7 +81,11 @@ impl KafkaLog {
     pub fn first_gap(&self, is_topic_compacted: bool) -> Option<i64> {
         // A lost end needs no search: it is like that after a power failure.
         let mut within = self.gaps.iter().filter(|gap| !gap.offsets.is_empty());
-        within.find(|gap| !is_topic_compacted || gap.evidence != Evidence::Weak).map(|gap| gap.offsets.start)
+        let first = within.find(|gap| !is_topic_compacted || gap.evidence != Evidence::Weak)?.offsets.start;
+
+        // Whatever has taken this segment may have taken earlier ones, whose gaps look like those of compaction.
+        let hides_gaps = is_topic_compacted || self.is_compacted;
+        Some(if hides_gaps { first.min(self.start_offset) } else { first })
     }
 
     /// Why it should not be adopted if it is the only replica.
