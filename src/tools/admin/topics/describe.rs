@@ -53,8 +53,7 @@ pub(super) async fn run(parsed: &Parsed, client: &Client, terminal: &mut Termina
     let limit: i32 = parsed.number(PARTITION_LIMIT)?.unwrap_or(2_000);
     let is_json = connect::wants_json(parsed)?;
     let names = chosen(parsed, client).await?;
-    // Kafka's client puts them into a set, and then into a map with this capacity.
-    let names = hash_map_order(names, HASH_MAP_BUCKETS, |name| java::hash(name));
+    // Kafka's client puts them into a map with this capacity.
     let count = names.len();
     let names = hash_map_order(names, count, |name| java::hash(name));
     let described = match names.is_empty() {
