@@ -56,7 +56,7 @@ def test_a_second_cluster_leaves_the_bucket_alone_until_it_claims_it(store):
             letters.check(range(200))
             first.bucket("check")
 
-            second.bucket("claim", "--yes")
+            second.bucket("claim", "--yes", "--lose-records")
             diary.until_evicted(100)
             until_warned(first)
             eventually("the first one's objects are deleted", lambda: not letters.segments(store))
@@ -86,8 +86,8 @@ def test_a_copy_beside_the_original_deletes_nothing(store):
         eventually("the original deletes again", lambda: not topic.segments(store))
 
 
-@Schedule(seconds=15)
-def test_an_old_backup_deletes_nothing_until_it_claims_the_bucket(store):
+@Schedule(seconds=20)
+def test_an_old_backup_deletes_no_newer_records_until_a_person_gives_them_up(store):
     with Site(store) as site:
         topic = site.create("letters", COLD)
         topic.fill_cold(1)
@@ -106,8 +106,11 @@ def test_an_old_backup_deletes_nothing_until_it_claims_the_bucket(store):
         topic.write(range(1000, 1100), topic.producer())
         stay(store, keys)
         until_warned(site)
-        site.bucket("claim", "--yes")
+        says(site.bucket("claim", "--yes"), "of an unknown topic: a claim keeps")
         topic.until_evicted(200)
+        eventually("the keeper deletes again", lambda: len(store.sizes("bases")) == 1)
+        stay(store, keys, seconds=2)
+        site.bucket("claim", "--yes", "--lose-records")
         eventually("what the backup does not know is deleted", lambda: not newer.segments(store))
         eventually("no object is unneeded", lambda: json.loads(site.bucket("check", "--json"))["unneeded_objects"] == 0)
         topic.check([*range(100), *range(1000, 1100)])

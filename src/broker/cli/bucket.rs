@@ -34,7 +34,7 @@ pub enum BucketCommand {
         /// Do it. Without this, the command only says what would be deleted.
         #[arg(long)]
         yes: bool,
-        /// Also delete the records of known topics that this cluster has never had. Salvage them first.
+        /// Also delete the records that this cluster has never had, and the topics that it does not know. Salvage them first.
         #[arg(long, requires = "yes")]
         lose_records: bool,
         #[command(flatten)]
@@ -191,7 +191,9 @@ fn at_risk_text(report: &ClaimReport) -> String {
         "To keep the records, run `ottla bucket salvage --config server.properties --topic-id ID --to NEW_TOPIC` for each topic {when}, or copy these folders out of the bucket. Salvaged partitions stay in this list."
     );
     if report.at_risk.iter().any(|one| one.is_kept) {
-        out.push_str("Kept objects stay until their topic deletes their offsets, or until `ottla bucket claim --yes --lose-records`. In a compacted topic, they may have the values of deleted keys.\n");
+        out.push_str("Kept objects stay until `ottla bucket claim --yes --lose-records`, or until a known topic deletes their offsets. In a compacted topic, they may have the values of deleted keys.\n");
+    } else if !report.claimed {
+        out.push_str("A claim keeps them if you finalise the upgrade first.\n");
     }
     out
 }
@@ -217,8 +219,10 @@ fn claim_text(report: &ClaimReport) -> String {
         );
     }
     out.push_str(&at_risk_text(report));
-    let _ =
-        writeln!(out, "Any other cluster or copy on this bucket {will} stop uploading, and lose its records there.");
+    let _ = writeln!(
+        out,
+        "Any other cluster or copy on this bucket {will} stop uploading, and may lose its records there."
+    );
     if report.lost_archive_count > 0 {
         let _ = writeln!(
             out,

@@ -22,18 +22,18 @@ use crate::types::id::uuid_text;
 /// A claim may concern every partition, and other changes must not wait behind one huge commit.
 const NOTES_PER_COMMIT: usize = 1000;
 
-/// What becomes of foreign objects. Those of unknown topics go with either kind, as in 0.2.0.
+/// What becomes of foreign objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Claim {
-    /// People must claim to go on after a restore, and expect that this spares their topics.
-    KeepsKnownTopics,
+    /// People must claim to go on after a restore. The bucket may have the only copy of what the backup lacks.
+    KeepsRecords,
     LosesRecords,
 }
 
 impl Claim {
     /// Before the upgrade is finalised, nothing could note which objects must stay.
-    pub fn gives_up(self, image: &MetadataImage, id: TopicIdPartition) -> bool {
-        self == Self::LosesRecords || !image.verifies_drops() || image.topic_by_id(&id.topic_id).is_none()
+    pub fn gives_up(self, image: &MetadataImage) -> bool {
+        self == Self::LosesRecords || !image.verifies_drops()
     }
 }
 
@@ -91,7 +91,7 @@ fn first_at_risk(image: &MetadataImage, claim: Claim, amounts: &BTreeMap<TopicId
         folder: segment::folder(*id),
         objects: amount.objects,
         bytes: amount.bytes,
-        is_kept: !claim.gives_up(image, *id),
+        is_kept: !claim.gives_up(image),
     });
     described.collect()
 }
@@ -103,7 +103,7 @@ fn next_generation(bases: &Bases) -> u64 {
 impl Keeper {
     /// Only for the quorum's leader.
     pub async fn claim(&self) -> Result<ClaimReport, KeeperError> {
-        let claim = Claim::KeepsKnownTopics;
+        let claim = Claim::KeepsRecords;
         self.claim_as_previewed(claim, self.preview_claim(claim).await?).await
     }
 
@@ -113,7 +113,7 @@ impl Keeper {
         report: ClaimReport,
     ) -> Result<ClaimReport, KeeperError> {
         match claim {
-            Claim::KeepsKnownTopics => self.note_doubted(&report.doubted).await?,
+            Claim::KeepsRecords => self.note_doubted(&report.doubted).await?,
             Claim::LosesRecords => self.forget_doubted().await?,
         }
 

@@ -4,7 +4,7 @@
 //! the last copy: the metadata may come from a backup, or the chain may have lost an object.
 //!
 //! A snapshot of all disks can pass for its original. So **foreign** objects, whose records this cluster has never had,
-//! go only on a claim. Those of a known topic even outlast it, unless a person gives them up.
+//! go only if a person gives them up in a claim.
 
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
@@ -112,11 +112,14 @@ impl Judged {
         foreign.filter(|one| !is_noted(image, &one.object.name)).count()
     }
 
-    /// Spares the foreign objects that this claim does not give up. Returns their count.
+    /// Spares the foreign objects, unless this claim gives them up. Returns how many it has spared.
     pub fn keep_foreign(&mut self, image: &MetadataImage, claim: Option<Claim>) -> usize {
+        if claim.is_some_and(|claim| claim.gives_up(image)) {
+            return 0;
+        }
+
         let before = self.unneeded.len();
-        let is_given_up = |id| claim.is_some_and(|claim| claim.gives_up(image, id));
-        self.unneeded.retain(|one| one.reason != Unneeded::Foreign || is_given_up(one.object.name.id));
+        self.unneeded.retain(|one| one.reason != Unneeded::Foreign);
         before - self.unneeded.len()
     }
 }

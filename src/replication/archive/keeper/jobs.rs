@@ -139,9 +139,9 @@ impl Keeper {
         let progress = |checked_segments| drop(answer.send_replace(Answer::Running { checked_segments }));
         Ok(match task {
             Task::Check { reads_all } => Answer::Checked(self.check(reads_all, progress).await?),
-            Task::PreviewClaim => Answer::Claim(self.preview_claim(Claim::KeepsKnownTopics).await?),
+            Task::PreviewClaim => Answer::Claim(self.preview_claim(Claim::KeepsRecords).await?),
             Task::Claim | Task::ClaimAndLoseRecords => {
-                let claim = if task == Task::Claim { Claim::KeepsKnownTopics } else { Claim::LosesRecords };
+                let claim = if task == Task::Claim { Claim::KeepsRecords } else { Claim::LosesRecords };
                 let began = Instant::now();
                 let report = self.preview_claim(claim).await?;
 

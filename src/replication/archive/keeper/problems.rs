@@ -47,7 +47,7 @@ impl Problem {
             ),
             Standing::Ousted => (
                 "bucket_ousted",
-                "another cluster has claimed the bucket, and deletes what it does not need: nothing is uploaded or deleted by this one, and all records stay on the disks",
+                "another cluster has claimed the bucket, and may delete what it does not need: nothing is uploaded or deleted by this one, and all records stay on the disks",
                 "stop this cluster; or run `ottla bucket claim`, at once to take the bucket back, or after you have set a new ottla.bucket.url",
             ),
             Standing::Missing => (

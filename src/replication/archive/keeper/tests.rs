@@ -335,7 +335,7 @@ async fn a_second_cluster_touches_nothing_until_it_claims() {
     let before = bucket.keys();
     let second = Node::new(&bucket).await;
     assert_eq!(
-        second.keeper.preview_claim(Claim::KeepsKnownTopics).await.unwrap().rest.unneeded_objects,
+        second.keeper.preview_claim(Claim::KeepsRecords).await.unwrap().rest.unneeded_objects,
         0,
         "no segment has their offsets"
     );
@@ -494,7 +494,7 @@ async fn a_claim_during_a_sweep_leaves_time_to_salvage_foreign_objects() {
 #[tokio::test(start_paused = true)]
 async fn a_claim_names_forgotten_partitions_also_if_they_were_added_again() {
     let (bucket, node, _) = with_segments(2).await;
-    assert_eq!(node.keeper.preview_claim(Claim::KeepsKnownTopics).await.unwrap().at_risk_count, 0);
+    assert_eq!(node.keeper.preview_claim(Claim::KeepsRecords).await.unwrap().at_risk_count, 0);
 
     let state = node.image().partition(&ID).unwrap().clone();
     let first = Segment { leader_epoch: state.leader_epoch, ..Segment::default() };
@@ -504,7 +504,7 @@ async fn a_claim_names_forgotten_partitions_also_if_they_were_added_again() {
         bucket.put(&first.key(TopicIdPartition { topic_id, partition }), vec![RECORDS.into()]).await.unwrap();
     }
 
-    let report = node.keeper.preview_claim(Claim::KeepsKnownTopics).await.unwrap();
+    let report = node.keeper.preview_claim(Claim::KeepsRecords).await.unwrap();
     let named = Vec::from_iter(report.at_risk.iter().map(|one| (one.topic.as_deref(), one.partition, one.exists)));
     assert_eq!(named, [(Some("t"), 1, true), (Some("t"), 2, false), (None, 0, false)]);
     assert!(report.at_risk.iter().all(|one| one.objects == 1 && one.bytes == RECORDS.len() as u64));

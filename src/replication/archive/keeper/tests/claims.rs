@@ -1,4 +1,4 @@
-//! What a claim keeps of the topics that the cluster knows.
+//! What a claim keeps of the records that the cluster has never had.
 
 use super::*;
 use crate::cluster::metadata::doubted_numbers;
@@ -33,7 +33,7 @@ async fn check_kept(bucket: &MemoryBucket, node: &Node, kept: &[String]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_claim_keeps_a_forgotten_partition_and_overwritten_offsets() {
+async fn a_claim_keeps_forgotten_topics_and_partitions_and_overwritten_offsets() {
     let (bucket, node) = restored().await;
     let key_of = |topic_id, partition| Segment::default().key(TopicIdPartition { topic_id, partition });
     let forgotten = key_of(ID.topic_id, 1);
@@ -46,9 +46,7 @@ async fn a_claim_keeps_a_forgotten_partition_and_overwritten_offsets() {
     node.change(0, ArchiveChange::Commit(Box::new(own))).await;
 
     node.keeper.claim().await.unwrap();
-    rest().await;
-    assert!(!bucket.keys().contains(&of_unknown_topic));
-    check_kept(&bucket, &node, &[forgotten, overwritten]).await;
+    check_kept(&bucket, &node, &[of_unknown_topic, forgotten, overwritten]).await;
 }
 
 /// A partition that was added again uses the same numbers and leader epochs.
