@@ -25,6 +25,7 @@ pub struct LocalStarts {
 }
 
 type Starts = Vec<(TopicIdPartition, i64)>;
+type Offsets = BTreeMap<TopicIdPartition, i64>;
 
 impl Call for LocalStarts {
     const TAG: Tag = Tag::LocalStarts;
@@ -40,7 +41,7 @@ pub fn answer(replicas: &ReplicaManager, question: LocalStarts) -> Result<Starts
 
 pub(super) async fn keep(archiver: &Archiver) {
     loop {
-        let answers = join_all(by_leader(archiver).into_iter().map(|(leader, ids)| ask(archiver, leader, ids))).await;
+        let answers = join_all(by_leader(archiver).into_iter().map(|(leader, ends)| ask(archiver, leader, ends))).await;
 
         // Equal replicas evict within one check of each other. An earlier use would make all of them download.
         sleep(millis(archiver.config.load().log_retention_check_interval_ms)).await;
@@ -52,24 +53,27 @@ pub(super) async fn keep(archiver: &Archiver) {
     }
 }
 
-/// The followed partitions that have records to evict.
-fn by_leader(archiver: &Archiver) -> BTreeMap<BrokerId, Vec<TopicIdPartition>> {
+/// The followed partitions that have records to evict, with the ends of their chains.
+fn by_leader(archiver: &Archiver) -> BTreeMap<BrokerId, Offsets> {
     let image = archiver.cluster.image();
-    let mut ids = BTreeMap::<BrokerId, Vec<TopicIdPartition>>::new();
+    let mut ends = BTreeMap::<BrokerId, Offsets>::new();
     for partition in archiver.replicas.partitions() {
         let leader = partition.leadership().leader;
-        let chain_end = partition.archive().and_then(|archive| Some(archive.tiered()?.end_offset()));
-        let has_copies = chain_end.is_some_and(|end_offset| partition.log().start_offset() < end_offset);
+        let Some(chain_end) = partition.archive().and_then(|archive| Some(archive.tiered()?.end_offset())) else {
+            continue;
+        };
+        let has_copies = partition.log().start_offset() < chain_end;
         if has_copies && leader != archiver.replicas.broker_id() && image.is_active(leader) {
-            ids.entry(leader).or_default().push(partition.id());
+            ends.entry(leader).or_default().insert(partition.id(), chain_end);
         }
     }
-    ids
+    ends
 }
 
-/// What a leader does not answer is asked again in the next round. 0.2.0 never answers.
-async fn ask(archiver: &Archiver, leader: BrokerId, ids: Vec<TopicIdPartition>) -> Starts {
-    let mut starts = Vec::new();
+/// Returns the leader's local starts. If it does not answer, it may have evicted up to the ends of the chains.
+async fn ask(archiver: &Archiver, leader: BrokerId, chain_ends: Offsets) -> Offsets {
+    let ids: Vec<TopicIdPartition> = chain_ends.keys().copied().collect();
+    let mut starts = chain_ends;
     for some in ids.chunks(PARTITIONS_PER_CALL) {
         let call = async {
             let request = calls::request(&LocalStarts { ids: some.to_vec() }).ok()?;

@@ -323,6 +323,7 @@ impl ReplicaManager {
         self.archiving.may_evict.store(image.owner().standing.keeps_segments(), Ordering::Release);
         self.archiving.least_base_round.store(image.least_base_round(self.options.broker_id), Ordering::Release);
         self.archiving.may_upload.store(image.may_use_bucket(self.options.broker_id), Ordering::Release);
+        self.archiving.leaders_verify.store(image.verifies_drops(), Ordering::Release);
         for id in &delta.archives {
             let Some(archive) = image.archive(id) else { continue };
             let notes = ArchiveNotes::of(image, *id);

@@ -8,6 +8,7 @@
 
 mod audit;
 mod clients;
+mod damaged_objects;
 mod deleted_keys;
 mod last_copies;
 mod ledger;

@@ -6,12 +6,13 @@
 //!
 //! A footer does not show damage in the blocks, so a replica downloads the whole object. Only the followers of the leader
 //! that has uploaded it leave that to their leader: it keeps its copy until the object has passed. If it has evicted long
-//! before them, they download the object too (`archive/local_starts.rs`).
+//! before them, does not answer, or may run 0.2.0, they download the object too (`archive/local_starts.rs`).
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
@@ -54,7 +55,7 @@ struct Findings {
     wants_audit: bool,
     /// The log's end when it was opened. A replica does not know what was found while it was offline.
     end_at_start: i64,
-    /// A leader has evicted the records below this offset some time ago, so its download proves nothing any more.
+    /// A leader may have evicted the records below this offset some time ago, so its download proves nothing any more.
     leader_start: i64,
     /// When this replica has downloaded an object, by its end offset and the random part of its name. A new chain has
     /// other objects for the same offsets.
@@ -168,8 +169,11 @@ impl Partition {
     fn needs_download(&self, segment: &Segment) -> bool {
         let leadership = self.leadership();
         let is_handed_over = self.handed_over_end().is_some();
+        let is_finalised =
+            self.known_archive().is_some_and(|known| known.archiving.leaders_verify.load(Ordering::Acquire));
         let findings = self.archive.evidence.0.lock();
         let leader_verifies = leadership.leader != self.broker_id
+            && is_finalised
             && !is_handed_over
             && segment.leader_epoch == leadership.leader_epoch
             && segment.base_offset >= findings.end_at_start.max(findings.leader_start);

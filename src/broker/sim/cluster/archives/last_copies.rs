@@ -15,7 +15,7 @@ use crate::cluster::{ConfigResource, Decision};
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::store::LogStore;
 
-const LARGEST: BrokerId = 2;
+pub(super) const LARGEST: BrokerId = 2;
 const STEPS: usize = 4;
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -112,7 +112,7 @@ impl History {
     }
 
     /// The largest disk evicts all that is archived now. So the lost objects must be replaced first.
-    async fn empty_largest_disk(&mut self) {
+    pub(super) async fn empty_largest_disk(&mut self) {
         let ends: Vec<i64> = (0..PARTITIONS).map(|number| self.archive(number).end_offset()).collect();
         self.wait(async |history| {
             let mut kept = None;
@@ -127,7 +127,7 @@ impl History {
         .await;
     }
 
-    async fn produce(&mut self, offsets: i64) {
+    pub(super) async fn produce(&mut self, offsets: i64) {
         self.clients.start(&mut self.world.random);
         self.grow(offsets).await;
         self.finish_clients().await;
