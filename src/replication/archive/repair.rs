@@ -19,6 +19,8 @@ use crate::types::LeaderEpoch;
 
 /// Each report is a request to each replica, and a single suspect stops its evictions in an outage.
 const MOST_REPORTED_HOLES: usize = 8;
+/// A follower downloads these again in each round, for as long as its leader cannot replace them.
+const MOST_REPORTED_SUSPECTS: usize = 32;
 
 pub(super) fn is_due(partition: &Partition) -> bool {
     let leads = partition.check_leader(-1).is_ok();
@@ -71,7 +73,8 @@ pub(super) async fn run(archiver: &Archiver, partition: &Partition) -> Result<()
     result
 }
 
-/// For a follower. It keeps a suspect only while its own disk has the records.
+/// For a follower. It keeps a suspect only while its own disk has the records. It reports many at once, because its
+/// leader replaces only the damaged objects that it has heard of.
 async fn check_suspects(archiver: &Archiver, partition: &Partition) -> Result<(), ArchiveError> {
     let id = partition.id();
     let bucket = archiver.replicas.archiving().bucket()?;
@@ -79,8 +82,13 @@ async fn check_suspects(archiver: &Archiver, partition: &Partition) -> Result<()
     let log = partition.log();
     let own = archive.start_offset.max(log.start_offset())..archive.end_offset().min(log.end_offset());
 
+    let mut peers = Peers::new(archiver, id);
+    let mut losses = Vec::new();
     let mut verified_end = 0;
     for offset in partition.suspects() {
+        if losses.len() == MOST_REPORTED_SUSPECTS {
+            break;
+        }
         if let Some(chain) = archive.tiered().filter(|_| !own.is_empty() && (verified_end..own.end).contains(&offset)) {
             let verify = async {
                 let segment = bucket
@@ -92,16 +100,19 @@ async fn check_suspects(archiver: &Archiver, partition: &Partition) -> Result<()
                 }
                 bucket.verify(id, &segment).await.map(|()| segment.end_offset)
             };
-            let verified = verify.await;
-            if verified.as_ref().is_err_and(|error| error.is_loss()) {
-                Peers::new(archiver, id).report_lost(offset).await;
+            match verify.await {
+                Err(error) if error.is_loss() => {
+                    peers.report_lost(offset).await;
+                    losses.push(error);
+                    continue;
+                }
+                verified => verified_end = verified?,
             }
-            verified_end = verified?;
         }
         partition.clear_suspect(offset);
         archiver.replicas.archiving().to_evict.add(id);
     }
-    Ok(())
+    losses.into_iter().next().map_or(Ok(()), |first| Err(first.into()))
 }
 
 /// For the broker that the metadata names as leader. Returns the offsets of which it has found no copy.

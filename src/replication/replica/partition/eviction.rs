@@ -405,6 +405,13 @@ impl Partition {
         }
 
         let footers = join_all(segments.iter().map(|segment| bucket.download_footer(self.id(), segment))).await;
+        // Not only the first one: a list does not show damage, so each of the others would need a rebuild of its own.
+        for (segment, footer) in segments.iter().zip(&footers) {
+            if footer.as_ref().is_err_and(BucketError::is_loss) {
+                self.suspect(segment.base_offset.max(offsets.start));
+            }
+        }
+
         let mut seen_end = offsets.start;
         for (segment, footer) in segments.iter().zip(footers) {
             match footer {

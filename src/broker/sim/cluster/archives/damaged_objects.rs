@@ -5,6 +5,7 @@ use super::*;
 use crate::cluster::metadata::format::{FEATURE, VERIFIED_DROPS_SINCE};
 use crate::cluster::metadata::record::Record;
 
+const DAMAGED_OBJECTS: usize = 12;
 const RETENTION_CHECK: Duration = Duration::from_secs(300);
 
 /// The largest disk has all records. The others have evicted most of them.
@@ -29,6 +30,31 @@ async fn stop_all(mut history: History) {
     for id in BROKERS {
         history.world.kill(id).await;
     }
+}
+
+async fn replace_many(is_found_by_leader: bool) {
+    let mut history = with_objects().await;
+    let (number, _) = follower(&history);
+    if is_found_by_leader {
+        history.world.reassign_to(&[LARGEST]).await;
+    }
+    for (key, _) in &history.objects_of(number)[..DAMAGED_OBJECTS] {
+        history.remote.objects.damage(key);
+    }
+
+    let before = history.archive(number).number;
+    history.empty_largest_disk().await;
+    let rebuilds = history.archive(number).number - before;
+    assert!(rebuilds <= 2, "{DAMAGED_OBJECTS} objects have needed {rebuilds} rebuilds");
+
+    history.audit_archive(number).await;
+    stop_all(history).await;
+}
+
+#[test]
+fn one_rebuild_replaces_many_damaged_objects() {
+    let findings = [true, false].map(|is_found_by_leader| finding_in(1, replace_many(is_found_by_leader)));
+    assert_eq!(findings, [None, None]);
 }
 
 /// Why a follower cannot count on its leader's download.

@@ -193,8 +193,7 @@ impl History {
         self.lose_objects(&committed_ends);
 
         self.clients.start(&mut self.world.random);
-        // An emptied replica may need more than a hundred lost objects, which are uploaded again one by one.
-        self.world.heal_within(4 * HEALS_WITHIN).await;
+        self.world.heal().await;
         self.remote.set_faults(Faults { longest_delay_ms: 60, refused_in: 60, unanswered_in: 60, late_in: 60 });
         let id = self.world.in_any_order()[0];
         self.world.kill(id).await;
