@@ -2,7 +2,7 @@
 
 import contextlib
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import hanging_transactions
 from confluent_kafka import KafkaException
@@ -10,13 +10,14 @@ from disks import damage_last, store
 from losses import create, log_dirs, write
 from lost_tails import SETTINGS, commit, committed, prepare
 from nodes import Cluster, Node, run
+from runner import Schedule
 from share import TOPIC
 from snapshots import rolled_back
 
 
 @contextlib.contextmanager
-def put_back_and_repaired(cluster: Cluster, node: Node) -> Iterator[None]:
-    """The node loses what is written meanwhile. The repair concerns another topic."""
+def put_back(cluster: Cluster, node: Node, then: Callable[[Node], None]) -> Iterator[None]:
+    """The node loses what is written meanwhile."""
     [data] = log_dirs(node)
     create(node, "other", str(node.node_id))
     for name in ("rotten", "intact"):
@@ -29,16 +30,20 @@ def put_back_and_repaired(cluster: Cluster, node: Node) -> Iterator[None]:
     assert node.stop() == 0
     shutil.rmtree(data)
     shutil.move(cluster.folder / "copy", data)
+    then(node)
+    cluster.restart(node)
+
+
+def repair_other_topic(node: Node) -> None:
     damage_last(node, b"rotten-")
     store(node, "repair", "--yes")
-    cluster.restart(node)
 
 
 def test_a_group_skips_nothing_after_the_repair_of_an_older_copy() -> None:
     with Cluster(voters=1, outside=1, settings=SETTINGS) as cluster:
         first, holder = cluster.nodes.values()
         prepare(cluster, "2")
-        with put_back_and_repaired(cluster, holder):
+        with put_back(cluster, holder, repair_other_topic):
             write(first, TOPIC, "lost", 5)
             commit(first, ahead=10)
         write(first, TOPIC, "new", 20)
@@ -46,12 +51,22 @@ def test_a_group_skips_nothing_after_the_repair_of_an_older_copy() -> None:
 
 
 def test_half_a_transaction_is_not_committed_after_the_repair_of_an_older_copy() -> None:
-    with Cluster(voters=1, outside=1, settings=hanging_transactions.SETTINGS) as cluster:
-        first, holder = cluster.nodes.values()
+    check_commit_is_refused(Cluster(voters=1, outside=1, settings=hanging_transactions.SETTINGS), repair_other_topic)
+
+
+@Schedule(seconds=8)
+def test_half_a_transaction_is_not_committed_after_an_older_copy_has_lost_its_metadata() -> None:
+    cluster = Cluster(voters=3, settings=hanging_transactions.SETTINGS)
+    check_commit_is_refused(cluster, lambda node: shutil.rmtree(log_dirs(node)[0] / "quorum"))
+
+
+def check_commit_is_refused(cluster: Cluster, then: Callable[[Node], None]) -> None:
+    with cluster:
+        first, holder = cluster.nodes[1], cluster.nodes[2]
         create(first, "__transaction_state", "1", "--config", "cleanup.policy=compact")
         create(first, "records", "1")
         create(first, "debits", "2")
-        with put_back_and_repaired(cluster, holder):
+        with put_back(cluster, holder, then):
             producer = hanging_transactions.begin(first, "transfer", "credit")
             producer.produce("debits", "debit")
             assert producer.flush(60) == 0

@@ -91,12 +91,12 @@ pub(super) fn was_killed(notes: &DirectoryNotes) -> bool {
     !notes.has_stopped() && !noted_since(notes).is_empty()
 }
 
-/// What the quorum would be told of this directory if it had not been repaired.
-///
-/// # Errors
-/// When its `meta.properties` cannot be read.
-pub(super) fn before_repair(notes: &DirectoryNotes) -> Result<FoundDirectory, MetaError> {
-    Ok(FoundDirectory { id: id_of(notes.path())?, whole_since: noted_since(notes) })
+/// What [`begin_all`] does not tell the quorum of this directory: its registrations from before a repair, and under
+/// its former ids.
+pub(super) fn untold(notes: &DirectoryNotes) -> Vec<FoundDirectory> {
+    let told_id = id_of(notes.path()).ok().filter(|_| !notes.has(REPAIRED));
+    let ids = meta_properties::all_ids(notes.path()).into_iter().filter(|id| Some(*id) != told_id);
+    ids.map(|id| FoundDirectory { id, whole_since: noted_since(notes) }).collect()
 }
 
 fn id_of(directory: &Path) -> Result<Uuid, MetaError> {

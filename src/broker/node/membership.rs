@@ -419,10 +419,10 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     broker.cluster.set_generation(generation::at_start(&of_log_dirs));
     let is_witnessed = generation::went_back(&of_log_dirs, &broker.cluster);
     let needs_proof = broker.cluster.image().elects_only_with_proof();
-    let in_repaired = rewinds::find_in_repaired(broker, &of_log_dirs);
+    let hidden = rewinds::find_hidden(broker, &of_log_dirs);
     // Fencing stops transactional producers and some consumers, so a mere kill must not cause it.
-    let certain_rewind = rewinds::find(&of_log_dirs, configured_count, false).max(in_repaired);
-    let rewind = rewinds::find(&of_log_dirs, configured_count, needs_proof).max(in_repaired);
+    let certain_rewind = rewinds::find(&of_log_dirs, configured_count, false).max(hidden);
+    let rewind = rewinds::find(&of_log_dirs, configured_count, needs_proof).max(hidden);
     let unfenced = rewinds::unfenced(&notes);
 
     // One that did not open counts as missing, so that other brokers lead its partitions. A backup that nobody has

@@ -15,7 +15,7 @@ use crate::cluster::{ClusterError, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::directory_history::{self, Mark};
 use crate::config::directory_notes::DirectoryNotes;
-use crate::config::meta_properties::{LOST_END, REPAIRED};
+use crate::config::meta_properties::LOST_END;
 use crate::replica::Partition;
 use crate::types::blocking::may_block;
 use crate::types::path_ext::PathExt;
@@ -69,17 +69,17 @@ pub(super) fn find(log_dirs: &[&DirectoryNotes], configured_count: usize, needs_
     log_dirs.iter().filter_map(of_directory).max()
 }
 
-/// The quorum notices an older copy by its registrations, but a repaired directory tells it none. Call it with [`find`].
-pub(super) fn find_in_repaired(broker: &Broker, log_dirs: &[&DirectoryNotes]) -> Option<Rewind> {
+/// The quorum notices an older copy by its id and its registrations. But a repair hides these, and a deleted `quorum/`
+/// changes the id. Call it with [`find`].
+pub(super) fn find_hidden(broker: &Broker, log_dirs: &[&DirectoryNotes]) -> Option<Rewind> {
     let image = broker.cluster.image();
     let of_directory = |notes: &&DirectoryNotes| {
-        // One that cannot be read is offline, or fails the registration.
-        let found = last_run::before_repair(notes).ok()?;
-        let rewind = of_directories(&image, broker.id, &[found]).filter(|rewind| *rewind == Rewind::Whole)?;
+        let rewind =
+            of_directories(&image, broker.id, &last_run::untold(notes)).filter(|rewind| *rewind == Rewind::Whole)?;
         overrules::put(Mark::Restored, notes.path(), true);
         Some(rewind)
     };
-    log_dirs.iter().filter(|notes| notes.has(REPAIRED)).filter_map(of_directory).max()
+    log_dirs.iter().filter_map(of_directory).max()
 }
 
 /// Leaves [`LOST_END`] for the next start, in case that this one ends early.
