@@ -17,6 +17,7 @@ from old_copies import reassign
 from replication import in_sync
 from restored_metadata import back_up, described, restore
 from runner import Schedule
+from snapshots import rolled_back
 
 RAISED = "retention.ms=987654321"
 
@@ -244,6 +245,27 @@ def test_a_broker_that_came_too_late_for_a_restore_knows_the_later_retention_in_
         restore(cluster, controller)
         cluster.restart(controller)
         assert late.start().process.wait(60) != 0 and RAISED in late.log.splitlines()[-2]
+
+
+@Schedule(seconds=8)
+def test_a_broker_that_follows_a_controllers_snapshot_keeps_the_later_retention() -> None:
+    with Cluster(voters=1, outside=1, log_dirs=2) as cluster:
+        controller, holder = cluster.nodes.values()
+        first, second = log_dirs(holder)
+        create(controller, "raised", "2", "--config", "retention.ms=3600000")
+        with rolled_back(controller):
+            raise_retention(controller, "raised", first)
+            assert holder.stop() == 0
+        cluster.restart(controller)
+        for number in range(10):
+            create(controller, f"other-{number}", "1")
+
+        holder.settings["log.dirs"] = f"{second},{first}"
+        assert "two histories" in refusal_of(holder)
+        (second / ".quorum.id").unlink()
+        run_printed_commands(cluster, refusal_of(holder))
+        cluster.restart(holder)
+        assert is_raised(holder, "raised")
 
 
 def check_reapplied(cluster: Cluster) -> None:

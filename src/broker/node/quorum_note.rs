@@ -4,7 +4,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
@@ -39,7 +39,22 @@ fn id_of(directory: &Path) -> Result<Option<Uuid>, MetaError> {
 }
 
 pub(super) fn read(config: &BrokerConfig) -> Result<Option<Uuid>, NodeError> {
+    if !config.is_controller() && read_note(config)?.is_none() {
+        move_note(config).map_err(|source| NodeError::Io { what: "moving the id of the metadata quorum", source })?;
+    }
     Ok(read_note(config)?.map(|note| note.quorum))
+}
+
+/// After a change of `metadata.log.dir`, or of the order of `log.dirs`, the note is in another directory.
+fn move_note(config: &BrokerConfig) -> io::Result<()> {
+    let directory = config.metadata_log_dir();
+    let Ok(Some(directory_id)) = id_of(&directory) else { return Ok(()) };
+    // One that cannot be read is offline.
+    let note_in = |other: PathBuf| Some((read_in(&other, id_of(&other).ok()??).ok()??, other));
+    let Some((note, other)) = config.log_dirs().into_iter().find_map(note_in) else { return Ok(()) };
+
+    replace(&directory, directory_id, &note)?;
+    fs::remove_file(other.join(FILE))
 }
 
 /// Before the broker follows the metadata: they must contain all that its last run has followed. Returns
@@ -121,10 +136,14 @@ fn write_in(directory: &Path, quorum: Uuid) -> io::Result<()> {
     if read_in(directory, directory_id)?.is_some_and(|note| note.quorum == quorum) {
         return Ok(());
     }
+    replace(directory, directory_id, &Note { quorum, position: None })
+}
 
+fn replace(directory: &Path, directory_id: Uuid, note: &Note) -> io::Result<()> {
     let beside = directory.join(format!("{FILE}.new"));
     let mut file = File::create(&beside)?;
-    writeln!(file, "{directory_id} {quorum}")?;
+    writeln!(file, "{directory_id} {}", note.quorum)?;
+    file.write_all(note.position.map(line_of).unwrap_or_default().as_bytes())?;
     file.sync_all()?;
     fs::rename(beside, directory.join(FILE))?;
     File::open(directory)?.sync_all()
@@ -156,12 +175,15 @@ pub(super) async fn keep_position(config: Arc<BrokerConfig>, cluster: Arc<Cluste
 
 /// In place and within one sector, so that it works on a full disk and cannot be torn.
 fn write_position(path: &Path, position: Position) -> io::Result<()> {
-    let Position { offset, writer_id, writer_offset, restored_at_ms } = position;
-    let line = format!("{offset:020} {writer_offset:020} {writer_id:020} {restored_at_ms:020}\n");
     hard_links::unshare(path)?;
     let file = File::options().write(true).open(path)?;
-    file.write_all_at(line.as_bytes(), POSITION_AT)?;
+    file.write_all_at(line_of(position).as_bytes(), POSITION_AT)?;
     file.sync_data()
+}
+
+fn line_of(position: Position) -> String {
+    let Position { offset, writer_id, writer_offset, restored_at_ms } = position;
+    format!("{offset:020} {writer_offset:020} {writer_id:020} {restored_at_ms:020}\n")
 }
 
 #[cfg(test)]

@@ -24,11 +24,10 @@ use crate::api::Broker;
 use crate::cluster::decide::configs::{ConfigChange, ConfigOp};
 use crate::cluster::decide::forgotten_replicas::is_first_start_after_restore;
 use crate::cluster::metadata::lineage::Position;
-use crate::cluster::{ClusterError, ConfigResource};
+use crate::cluster::{ClusterError, ConfigResource, MetadataImage};
 use crate::config::directory_history;
 
 const FILE: &str = "retention.json";
-/// Has a [`ControllerNote`].
 const CONTROLLER_FILE: &str = "controller-retention.json";
 const INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -38,10 +37,16 @@ const RISK: &str = "restored settings may delete records that a later retention 
 type Note = BTreeMap<Uuid, Policy>;
 
 #[derive(Serialize, Deserialize)]
-struct ControllerNote {
-    /// Of the metadata that had these settings.
-    position: Position,
+struct StoredNote {
+    /// Of the metadata that had these settings. `None` until an upgrade is finalised.
+    position: Option<Position>,
     topics: Note,
+}
+
+impl StoredNote {
+    fn is_forgotten_in(&self, image: &MetadataImage) -> bool {
+        self.position.is_some_and(|position| !position.is_within(image))
+    }
 }
 
 /// The topics that now keep less than noted, with their noted and their current settings.
@@ -60,9 +65,8 @@ fn shortened(broker: &Broker, note: Note) -> Vec<(Arc<str>, Policy, Policy)> {
 /// For each start of a controller, before anything is deleted.
 pub(super) async fn reapply_if_forgotten(broker: &Broker) -> Result<(), ClusterError> {
     // Not only the newest: that one may have been written while another directory was offline.
-    let mut notes =
-        read_all::<ControllerNote>(broker, CONTROLLER_FILE, RISK, |path| is_from_before_restore(broker, path))?;
-    let is_forgotten = |(note, _): &(ControllerNote, PathBuf)| !note.position.is_within(&broker.cluster.image());
+    let mut notes = read_all::<StoredNote>(broker, CONTROLLER_FILE, RISK, |path| is_from_before_restore(broker, path))?;
+    let is_forgotten = |(note, _): &(StoredNote, PathBuf)| note.is_forgotten_in(&broker.cluster.image());
     // After a power failure, this node's image may only be behind.
     while notes.iter().any(is_forgotten) && !broker.cluster.has_caught_up() {
         tokio::time::sleep(INTERVAL).await;
@@ -73,7 +77,7 @@ pub(super) async fn reapply_if_forgotten(broker: &Broker) -> Result<(), ClusterE
     }
     broker.cluster.wait_published(broker.cluster.image().offset()).await;
 
-    let (note, overrule) = merge(notes.into_iter().map(|(note, path)| (note.topics, path)));
+    let (note, overrule) = merge(notes);
     for (topic, before, now) in shortened(broker, note) {
         // Somebody may have raised another limit since the restore.
         let values = before.union(now).values(now);
@@ -95,11 +99,11 @@ fn is_from_before_restore(broker: &Broker, note: &Path) -> bool {
 }
 
 /// Returns the settings that keep most, and a sentence that says how to give them up.
-fn merge(notes: impl IntoIterator<Item = (Note, PathBuf)>) -> (Note, String) {
+fn merge(notes: Vec<(StoredNote, PathBuf)>) -> (Note, String) {
     let mut merged = Note::new();
     let mut paths = Vec::new();
-    for (topics, path) in notes {
-        for (id, policy) in topics {
+    for (note, path) in notes {
+        for (id, policy) in note.topics {
             merged.entry(id).and_modify(|known| *known = known.union(policy)).or_insert(policy);
         }
         paths.push(path.display().to_string());
@@ -111,15 +115,15 @@ fn merge(notes: impl IntoIterator<Item = (Note, PathBuf)>) -> (Note, String) {
 /// for this only if it was no controller in its last run.
 pub(super) fn check(broker: &Broker, knows_last_run: bool) -> Result<(), ClusterError> {
     // Only the first log directory has the broker's position in the metadata, and that one may be new.
-    if knows_last_run && !is_first_start_after_restore(&broker.cluster.image(), broker.id) {
-        return Ok(());
-    }
+    let image = broker.cluster.image();
+    let is_restored = !knows_last_run || is_first_start_after_restore(&image, broker.id);
 
-    let mut notes = read_all::<Note>(broker, FILE, RISK, |_| true)?;
+    let mut notes = read_all::<StoredNote>(broker, FILE, RISK, |_| is_restored)?;
     if !broker.config().is_controller() {
-        let as_controller = read_all::<ControllerNote>(broker, CONTROLLER_FILE, RISK, |_| true)?;
-        notes.extend(as_controller.into_iter().map(|(note, path)| (note.topics, path)));
+        notes.extend(read_all(broker, CONTROLLER_FILE, RISK, |_| is_restored)?);
     }
+    // Controllers from snapshots show no restore.
+    notes.retain(|(note, _)| is_restored || note.is_forgotten_in(&image));
 
     let (note, overrule) = merge(notes);
     let commands: Vec<_> =
@@ -128,7 +132,7 @@ pub(super) fn check(broker: &Broker, knows_last_run: bool) -> Result<(), Cluster
         return Ok(());
     }
     Err(ClusterError::Start(format!(
-        "the controllers were restored from backups, in which some topics keep fewer records than at this broker's last run. To keep them, run this and start the broker again:\n{}\n{overrule}",
+        "the controllers went back to backups or snapshots, in which some topics keep fewer records than at this broker's last run. To keep them, run this and start the broker again:\n{}\n{overrule}",
         commands.join("\n")
     )))
 }
@@ -167,13 +171,12 @@ pub(super) async fn wait_until_stored(broker: &Broker) {
         return;
     }
 
-    let is_current = |stored: Option<Note>| stored == Some(current_note(broker));
-    if broker.config().is_controller() {
-        let has_current_topics = |stored: Option<ControllerNote>| is_current(stored.map(|note| note.topics));
-        wait_for_files(broker, CONTROLLER_FILE, has_current_topics).await;
-    } else {
-        wait_for_files(broker, FILE, is_current).await;
-    }
+    let is_current = |stored: Option<StoredNote>| stored.is_some_and(|note| note.topics == current_note(broker));
+    wait_for_files(broker, file_of(broker), is_current).await;
+}
+
+fn file_of(broker: &Broker) -> &'static str {
+    if broker.config().is_controller() { CONTROLLER_FILE } else { FILE }
 }
 
 fn current_note(broker: &Broker) -> Note {
@@ -195,7 +198,7 @@ fn current_note(broker: &Broker) -> Note {
 }
 
 /// Also removes the note of the other role, which would grow outdated. Blocks.
-fn store(directory: &Path, file: &str, content: &impl Serialize) -> io::Result<()> {
+fn store(directory: &Path, file: &str, content: &StoredNote) -> io::Result<()> {
     directory_history::write(directory, file, content)?;
 
     let other = if file == FILE { CONTROLLER_FILE } else { FILE };
@@ -213,14 +216,12 @@ async fn update(broker: &Broker, directory: PathBuf, noted: &mut Option<Note>) -
 
     // A failed write leaves a file behind, which only the next one removes.
     *noted = None;
-    let topics = note.clone();
-    if broker.config().is_controller() {
-        let Some(position) = Position::of(&broker.cluster.image()) else { return Ok(()) };
-        let content = ControllerNote { position, topics };
-        tokio::task::spawn_blocking(move || store(&directory, CONTROLLER_FILE, &content)).await??;
-    } else {
-        tokio::task::spawn_blocking(move || store(&directory, FILE, &topics)).await??;
+    let content = StoredNote { position: Position::of(&broker.cluster.image()), topics: note.clone() };
+    if content.position.is_none() && broker.config().is_controller() {
+        return Ok(());
     }
+    let file = file_of(broker);
+    tokio::task::spawn_blocking(move || store(&directory, file, &content)).await??;
     *noted = Some(note);
     Ok(())
 }
