@@ -427,6 +427,20 @@ def test_restored_voters_wait_for_a_newer_observer_and_do_not_give_its_id_away()
         check_all_are_back(first, "before", "after")
 
 
+def test_the_backup_of_a_broker_remembers_one_that_has_joined_since_that_of_the_controller() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, outdated, added = cluster.nodes.values()
+        outdate_second_node(cluster, is_third_known=False)
+        back_up(outdated)
+        outdated.empty()
+        shutil.move(outdated.folder / "backup", log_dirs(outdated)[0])
+
+        cluster.restart(outdated)
+        assert "have joined since the backup" in outdated.log
+        cluster.restart(added)
+        check_all_are_back(controller, "before", "after")
+
+
 def test_a_second_restore_takes_the_copy_that_came_too_late_for_the_first() -> None:
     with Cluster(voters=1, outside=2) as cluster:
         controller, outdated, added = cluster.nodes.values()

@@ -17,10 +17,16 @@ use crate::store::{backup, disk};
 use crate::types::id::uuid_text;
 use crate::types::path_ext::PathExt;
 
-/// What a node knows that older controllers do not (`node/retention_note.rs`, `node/lost_tails.rs`). A controller needs
-/// them too: without a vote, it gives up the metadata of its backup for those of the voters.
-const NOTES_OF_METADATA: [&str; 4] =
-    ["retention.json", "controller-retention.json", "lost-tails.json", "lost-tails.copy.json"];
+/// What a node knows that older controllers do not (`node/metadata_notes.rs`). A controller needs them too:
+/// without a vote, it gives up the metadata of its backup for those of the voters.
+const NOTES_OF_METADATA: [&str; 6] = [
+    "retention.json",
+    "controller-retention.json",
+    "lost-tails.json",
+    "lost-tails.copy.json",
+    "brokers.json",
+    "brokers.copy.json",
+];
 
 /// Lets a start notice if a backup is restored only in part.
 fn mark_copies(originals: &[PathBuf], copies: &[PathBuf], notes: &[SavedNotes]) -> io::Result<()> {
