@@ -160,6 +160,10 @@ def test_a_closed_broker_stays_closed_without_the_disk_that_has_its_secrets() ->
         node.switches, node.settings["listeners"] = (), f"PLAINTEXT://{node.bootstrap}"
         assert "If you want an open broker, take that directory out of log.dirs" in node.refusal()
         node.directories = ("more",)
+        stand_in = node.folder / "metadata" / "secure"
+        for _ in range(2):
+            assert f"If you want an open broker, delete {stand_in}" in node.refusal()
+        shutil.rmtree(stand_in)
         node.run()
 
 

@@ -440,6 +440,7 @@ impl Node {
         progress.joins(&broker.cluster);
         broker.cluster.joined().await?;
         let knows_last_run = quorum_note::catch_up(&config, &broker.cluster).await?;
+        stays_closed::check_lost_directories(&config, &broker.cluster.image())?;
         // A newly adopted folder gets a new id too. The adoption compares its history, and has better advice.
         if adopted.inheritance.is_none() {
             backups::check_returned_directories(&config, &broker.cluster.image(), &broker.replicas).await?;

@@ -6,6 +6,7 @@
 //! only offline has not.
 
 use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -157,6 +158,8 @@ pub enum Mark {
     MetadataPutBack,
     /// A command has opened this backup, and has not listed its files again.
     OpenedBackup,
+    /// A start without logins was refused, because a missing log directory may have had the secrets.
+    AskedOpen,
 }
 
 impl Mark {
@@ -178,6 +181,7 @@ impl Mark {
             Self::LostDirectory => "lost-directory",
             Self::MetadataPutBack => "metadata-put-back",
             Self::OpenedBackup => "opened-backup",
+            Self::AskedOpen => "asked-open",
         }
     }
 
@@ -299,6 +303,18 @@ pub fn copy(from: &Path, to: &Path, name: &str) -> io::Result<()> {
 /// The folder cannot be written.
 pub fn write(directory: &Path, name: &str, content: &impl Serialize) -> io::Result<()> {
     write_bytes(directory, name, &serde_json::to_vec(content)?)
+}
+
+/// What [`write`] has stored. `None` if there is no such file.
+///
+/// # Errors
+/// It cannot be read, or has other content.
+pub fn read<T: DeserializeOwned>(directory: &Path, name: &str) -> io::Result<Option<T>> {
+    match fs::read(directory.join(FOLDER).join(name)) {
+        Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// The file that [`write`] leaves behind if it cannot replace the one at `path`.
