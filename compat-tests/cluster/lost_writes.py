@@ -1,6 +1,9 @@
 """A disk changes or loses a write that it has confirmed, and the broker is killed before its index has that write."""
 
+import os
 import pathlib
+import shutil
+import subprocess
 from collections.abc import Callable
 
 from confluent_kafka import Producer
@@ -9,7 +12,7 @@ from disks import store
 from load import read_all
 from losses import create, log_dirs, write
 from lost_tails import SETTINGS, commit, committed, prepare
-from nodes import Cluster, Node, eventually
+from nodes import OTTLA, Cluster, Node, eventually
 from replication import until_in_sync
 from salvage import ottla_store
 from share import TOPIC
@@ -97,6 +100,88 @@ def test_a_repair_keeps_the_records_behind_a_lost_write() -> None:
         write_one_by_one(node, "records-4", "quiet-2")
         assert offsets_and_values(node, "records") == [(offset, f"records-{offset}") for offset in (0, 2, 3, 4)]
         assert offsets_and_values(node, "quiet") == [(offset, f"quiet-{offset}") for offset in range(3)]
+
+
+def test_a_repair_keeps_the_records_behind_the_lost_first_write_of_an_epoch() -> None:
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        for topic in ("records", "new"):
+            create(node, topic, "1")
+        write_one_by_one(node, "records-0")
+        assert node.stop() == 0
+        cluster.restart(node)
+        write_one_by_one(node, "records-lost", "new-lost", "records-2", "new-1")
+
+        node.kill()
+        for record in (b"records-lost", b"new-lost"):
+            change_group(node, record, lose)
+        store(node, "repair", "--yes")
+        cluster.restart(node)
+
+        write_one_by_one(node, "records-3")
+        assert offsets_and_values(node, "records") == [(offset, f"records-{offset}") for offset in (0, 2, 3)]
+        assert offsets_and_values(node, "new") == [(1, "new-1")]
+
+
+def test_a_repair_keeps_the_records_of_a_partition_that_is_newer_than_the_lost_write() -> None:
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        create(node, "records", "1")
+        write_one_by_one(node, "records-0", "records-lost")
+        create(node, "new", "1")
+        write_one_by_one(node, "new-0", "new-1")
+
+        node.kill()
+        change_group(node, b"records-lost", lose)
+        store(node, "repair", "--yes")
+        cluster.restart(node)
+
+        write_one_by_one(node, "new-2")
+        assert offsets_and_values(node, "new") == [(offset, f"new-{offset}") for offset in range(3)]
+
+
+def kill_repair_after_its_cut(data: pathlib.Path) -> None:
+    # It hangs at this file, before it appends the later records again.
+    trap = data / "history" / "kept-later-writes.tmp"
+    os.mkfifo(trap)
+    with subprocess.Popen([OTTLA, "store", "repair", "--yes", data], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as repair:
+        try:
+            eventually("the log is cut", (data / "repaired").exists, 60)
+        finally:
+            repair.kill()
+    trap.unlink()
+
+
+def test_a_killed_repair_is_continued_by_the_next_one() -> None:
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        [data] = log_dirs(node)
+        create(node, "records", "1")
+        write_one_by_one(node, "records-0", "records-lost", "records-2")
+        create(node, "new", "1")
+        write_one_by_one(node, "new-0")
+        node.kill()
+        change_group(node, b"records-lost", lose)
+        kill_repair_after_its_cut(data)
+
+        # New records must not take the offsets of the saved ones.
+        cluster.restart(node)
+        node.kill()
+        unfinished = node.folder / "unfinished"
+        for name in ("truncated", "history"):
+            shutil.copytree(data / name, unfinished / name)
+        assert "kept 2 records" in store(node, "repair", "--yes")
+        assert "a repair was interrupted" in node.log
+
+        # As if this one were killed after its appends.
+        shutil.copytree(unfinished, data, dirs_exist_ok=True)
+        assert "kept 2 records" in store(node, "repair", "--yes")
+        assert saved_files(node) == []
+
+        cluster.restart(node)
+        write_one_by_one(node, "records-3")
+        assert offsets_and_values(node, "records") == [(offset, f"records-{offset}") for offset in (0, 2, 3)]
+        assert offsets_and_values(node, "new") == [(0, "new-0")]
 
 
 def test_a_repair_removes_no_later_record_that_it_cannot_save_unless_it_is_told_to() -> None:

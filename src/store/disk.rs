@@ -38,8 +38,8 @@ use super::read::Reader;
 use super::reclaim::move_jobs::Job;
 use super::reclaim::mover::{Moved, Mover, MoverContext, WriterLink};
 use super::reclaim::spare;
-use super::recovery::Recovery;
 use super::recovery::rebuild::open_index;
+use super::recovery::{Recovery, unfinished_cut};
 use super::write::end_mark::EndMark;
 use super::write::file_manager::FileManager;
 use super::write::queue::Shared;
@@ -231,9 +231,14 @@ impl DiskStore {
         })
     }
 
-    /// What this start has cut off behind a lost write, oldest first.
+    /// What this start has cut off behind a lost write, oldest first. A repair also gets what an interrupted one has cut off.
     pub fn saved_runs(&self) -> &[crate::SavedRuns] {
         &self.saved_runs
+    }
+
+    /// A repair calls it when it has appended the saved runs that it can keep. Until then, a start opens the store read-only.
+    pub fn end_cut(&self) -> Result<(), StoreError> {
+        unfinished_cut::remove(&self.shared.path)
     }
 
     pub(super) fn reader(&self) -> &Reader {

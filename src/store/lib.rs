@@ -44,10 +44,11 @@ pub use index::{PREALLOCATED_BYTES, tells_of_shortage};
 pub use io::errors::tells_of_loss;
 pub use read::scrub::{ScrubCursor, ScrubStep, SuspectRun};
 pub use reclaim::spare;
-pub use recovery::salvage::{SavedRuns, TRUNCATED};
+pub use recovery::salvage::{AtCut, SavedRuns, TRUNCATED};
 pub use recovery::{backup, moment};
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;
@@ -55,7 +56,7 @@ use std::pin::Pin;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// A partition's number within one log directory. It is never used again, so a re-created topic cannot see old data.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct LocalId(pub u64);
 
 /// What the store knows about a partition.

@@ -517,6 +517,7 @@ fn cut_at_loss(path: &Path, options: RepairOptions) -> Result<Arc<DiskStore>, St
         // They are still in their files, and the logs have their notes.
         eprintln!("ottla: {}: cannot keep all records that were written after the loss: {error}", path.display());
     }
+    store.end_cut().map_err(|error| error.to_string())?;
     Ok(store)
 }
 
@@ -534,7 +535,7 @@ fn keep_later_records(store: &Arc<DiskStore>) -> Result<(), Box<dyn std::error::
         );
         return Ok(());
     }
-    let logs = SavedLogs::open(store.clone(), store.saved_runs())?;
+    let mut logs = SavedLogs::open(store.clone(), store.saved_runs())?;
     if logs.have_transactions()? {
         println!(
             "{}: the lost writes may have had parts of transactions, so all partitions end at the loss.",
@@ -544,11 +545,10 @@ fn keep_later_records(store: &Arc<DiskStore>) -> Result<(), Box<dyn std::error::
     }
 
     directory_history::Mark::KeptLaterWrites.put(path, true)?;
-    // Only a partition with several replicas has that row.
-    let is_replicated = |local_id| Ok(rows::read(&**store, local_id)?.number(rows::HIGH_WATERMARK).is_some());
-    let count = block_on(logs.append_again(is_replicated))??;
-    println!("{}: kept {count} records that were written after the loss.", path.display());
-    Ok(())
+    let kept = block_on(logs.append_again())??;
+    println!("{}: kept {} records that were written after the loss.", path.display(), kept.record_count);
+    store.end_cut()?;
+    Ok(kept.remove_files()?)
 }
 
 fn find_dead_runs(store: &DiskStore, broken: &[Broken], options: RepairOptions) -> Result<DeadRuns, String> {

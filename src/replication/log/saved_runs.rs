@@ -12,22 +12,49 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fs;
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::PartitionLog;
 use super::partition_log::{Copying, Standing, Unheard};
-use crate::protocol::record_batch::Batches;
-use crate::store::check::LOST_END;
-use crate::store::{LocalId, LogStore, PartitionRow, SavedRuns, StateKind, StateRow, StoreError};
-use crate::types::LeaderEpoch;
+use super::{PartitionLog, epochs};
+use crate::protocol::record_batch::{Batches, empty_batch};
+use crate::store::check::{GAP, LOST_END};
+use crate::store::{
+    AtCut, Durability, LocalId, LogStore, PartitionRow, SavedRuns, StateKind, StateRow, StoreError, Write,
+};
 use crate::types::limits::RUN_TARGET_BYTES;
+use crate::types::{LeaderEpoch, TopicIdPartition};
+
+/// The key of a row that only a partition with several replicas has. Each of its appends stores it.
+pub const HIGH_WATERMARK: &[u8] = b"high-watermark";
 
 /// The logs of a store after the cut, and the files with what it has taken from them.
 pub struct SavedLogs<'a> {
+    store: Arc<dyn LogStore>,
     logs: BTreeMap<LocalId, Arc<PartitionLog>>,
     files: &'a [SavedRuns],
+}
+
+/// What is in the logs again.
+#[derive(Default)]
+pub struct Kept<'a> {
+    pub record_count: i64,
+    /// Those with no other records.
+    files: Vec<&'a Path>,
+}
+
+impl Kept<'_> {
+    /// Call it when no later repair goes on with these files.
+    pub fn remove_files(&self) -> io::Result<()> {
+        for path in &self.files {
+            fs::remove_file(path)?;
+            // That fails if the folder has other files.
+            let _ = path.parent().map(fs::remove_dir);
+        }
+        Ok(())
+    }
 }
 
 /// Adjacent batches of a file.
@@ -40,10 +67,8 @@ struct SavedRun {
 
 impl<'a> SavedLogs<'a> {
     pub fn open(store: Arc<dyn LogStore>, files: &'a [SavedRuns]) -> Result<Self, StoreError> {
-        let open = |row: &PartitionRow| {
-            (row.local_id, Arc::new(PartitionLog::open(Arc::clone(&store), row, Arc::new(Unheard::default()))))
-        };
-        Ok(Self { logs: store.partitions()?.iter().map(open).collect(), files })
+        let logs = store.partitions()?.iter().map(|row| (row.local_id, open_log(&store, row))).collect();
+        Ok(Self { store, logs, files })
     }
 
     /// Whether a transaction is open at the cut, or has records behind it.
@@ -63,61 +88,117 @@ impl<'a> SavedLogs<'a> {
         Ok(false)
     }
 
-    /// The logs must have their notes of a gap. Removes each file whose records are all in their log, and returns how
-    /// many records it has appended.
-    pub async fn append_again(
-        &self,
-        is_replicated: impl Fn(LocalId) -> Result<bool, StoreError>,
-    ) -> Result<i64, Box<dyn Error>> {
-        let mut paths: BTreeMap<LocalId, Vec<&Path>> = BTreeMap::new();
+    /// The logs must have their notes of a gap. Goes on where an interrupted repair has stopped.
+    pub async fn append_again(&mut self) -> Result<Kept<'a>, Box<dyn Error>> {
+        let mut files: BTreeMap<LocalId, Vec<&SavedRuns>> = BTreeMap::new();
         for file in self.files {
-            paths.entry(file.local_id).or_default().push(&file.path);
-        }
-
-        let mut record_count = 0;
-        for (local_id, paths) in paths {
-            // The cut has also taken the creation of a new partition, with its rows.
-            let Some(log) = self.logs.get(&local_id) else { continue };
-            // The copy of a move has its original, and gets its rows only at the end.
-            if Standing::read(&*log.place().store, local_id)? != Standing::Future {
-                record_count += append_files(log, &paths, is_replicated(local_id)?).await?;
+            if let Some(local_id) = self.find_or_create_log(file).await? {
+                files.entry(local_id).or_default().push(file);
             }
         }
-        Ok(record_count)
+
+        let mut kept = Kept::default();
+        for (local_id, files) in files {
+            // The copy of a move has its original, and gets its rows only at the end.
+            if Standing::read(&*self.store, local_id)? != Standing::Future {
+                append_files(&self.logs[&local_id], &files, &mut kept).await?;
+            }
+        }
+        Ok(kept)
+    }
+
+    async fn find_or_create_log(&mut self, file: &SavedRuns) -> Result<Option<LocalId>, Box<dyn Error>> {
+        let (id, rows) = match &file.partition {
+            AtCut::Shortened { local_id, .. } => return Ok(self.logs.contains_key(local_id).then_some(*local_id)),
+            AtCut::NotCreated { id, rows } => (*id, rows),
+            AtCut::Unusable => return Ok(None),
+        };
+        if let Some((local_id, _)) = self.logs.iter().find(|(_, log)| log.id() == id) {
+            return Ok(Some(*local_id));
+        }
+
+        // In both cases, the records are in another log too.
+        let rows: Vec<(Bytes, Bytes)> = rows.iter().cloned().map(|(key, value)| (key.into(), value.into())).collect();
+        if file.has_row(StateKind::Partition, HIGH_WATERMARK) || Standing::of(&rows) == Standing::Future {
+            return Ok(None);
+        }
+
+        let row = create(&*self.store, id, rows).await?;
+        self.logs.insert(row.local_id, open_log(&self.store, &row));
+        Ok(Some(row.local_id))
     }
 }
 
-/// Stops at the first run that does not fit.
-async fn append_files(log: &Arc<PartitionLog>, paths: &[&Path], is_replicated: bool) -> Result<i64, Box<dyn Error>> {
-    let mut record_count = 0;
-    for path in paths {
-        for run in runs_of(&fs::read(path)?.into())? {
-            let may_begin_epoch = !is_replicated && record_count == 0;
-            if !fits(&run, log.next_offset(), log.latest_epoch()?.map(|entry| entry.epoch), may_begin_epoch) {
-                log.flush().await?;
-                return Ok(record_count);
+fn open_log(store: &Arc<dyn LogStore>, row: &PartitionRow) -> Arc<PartitionLog> {
+    Arc::new(PartitionLog::open(Arc::clone(store), row, Arc::new(Unheard::default())))
+}
+
+/// Creates an empty log, with the notes that the other ones have got after the cut.
+async fn create(
+    store: &dyn LogStore,
+    id: TopicIdPartition,
+    rows: Vec<(Bytes, Bytes)>,
+) -> Result<PartitionRow, StoreError> {
+    let local_id = store.allocate()?;
+    let own = rows.into_iter().map(|(key, value)| StateRow { kind: StateKind::Partition, key, value: Some(value) });
+    let state = own.chain([offset_row(GAP, 0), offset_row(LOST_END, 0)]).collect();
+
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    let writes = vec![Write::Create { local_id, id }, Write::State { local_id, state }];
+    store.submit_all(writes, Durability::Written, Box::new(move |result| drop(sender.send(result))))?;
+    receiver.await.unwrap_or(Err(StoreError::Closed))?;
+    Ok(PartitionRow { local_id, id, log_start_offset: 0, log_end_offset: 0, size_bytes: 0 })
+}
+
+/// Stops at the first run that does not fit. It always begins at the cut, and the log skips the batches that it has.
+async fn append_files<'a>(
+    log: &Arc<PartitionLog>,
+    files: &[&'a SavedRuns],
+    kept: &mut Kept<'a>,
+) -> Result<(), Box<dyn Error>> {
+    let was_cut_off = |kind, key: &[u8]| files.iter().any(|file| file.has_row(kind, key));
+    let place = log.place();
+    let rows = place.store.state(place.local_id, StateKind::Partition)?;
+    let is_replicated =
+        rows.iter().any(|(key, _)| key == HIGH_WATERMARK) || was_cut_off(StateKind::Partition, HIGH_WATERMARK);
+
+    let mut end_offset = match files.first().map(|file| &file.partition) {
+        Some(AtCut::Shortened { end_offset, .. }) => *end_offset,
+        _ => 0,
+    };
+    let mut last_epoch = log.epoch_at(end_offset)?;
+    for file in files {
+        for run in runs_of(&fs::read(&file.path)?.into())? {
+            if !fits(&run, end_offset, last_epoch, is_replicated) {
+                return Ok(log.flush().await?);
             }
-            let copying = Copying { may_use_reserve: true, ..Copying::with(lost_end_row(run.offsets.end)) };
+
+            // A log may have been longer than it is now, too: its last write may be another lost one.
+            let copying = Copying { may_use_reserve: true, ..Copying::with(offset_row(LOST_END, run.offsets.end)) };
+            let begins_epoch = last_epoch != Some(run.leader_epoch);
+            let has_first_write = was_cut_off(StateKind::LeaderEpoch, &epochs::row_key(run.leader_epoch));
+            if begins_epoch && !has_first_write && end_offset < run.offsets.start {
+                // The lost write has begun the epoch. The mender takes only records with the log's epoch into the hole.
+                log.append_replicated(&empty_batch(end_offset, end_offset, run.leader_epoch), &copying)?;
+            }
             log.append_replicated(&run.batches, &copying)?;
-            record_count += run.record_count;
+
+            end_offset = run.offsets.end;
+            last_epoch = Some(run.leader_epoch);
+            kept.record_count += run.record_count;
         }
 
         log.flush().await?;
-        fs::remove_file(path)?;
-        // That fails if the folder has other files.
-        let _ = path.parent().map(fs::remove_dir);
+        kept.files.push(&file.path);
     }
-    Ok(record_count)
+    Ok(())
 }
 
-fn fits(run: &SavedRun, next_offset: i64, last_epoch: Option<LeaderEpoch>, may_begin_epoch: bool) -> bool {
-    if Some(run.leader_epoch) == last_epoch {
-        // Otherwise a truncation came first.
-        run.offsets.start >= next_offset
-    } else {
-        // Nobody knows where an epoch begins within a hole, and the mender needs that to fill it.
-        may_begin_epoch && run.offsets.start == next_offset
-    }
+fn fits(run: &SavedRun, end_offset: i64, last_epoch: Option<LeaderEpoch>, is_replicated: bool) -> bool {
+    let epoch = Some(run.leader_epoch);
+    let has_right_epoch = if is_replicated { epoch == last_epoch } else { epoch >= last_epoch };
+    let is_after_truncation = run.offsets.start < end_offset;
+    has_right_epoch && !is_after_truncation
 }
 
 fn runs_of(file: &Bytes) -> Result<Vec<SavedRun>, Box<dyn Error>> {
@@ -142,10 +223,9 @@ fn runs_of(file: &Bytes) -> Result<Vec<SavedRun>, Box<dyn Error>> {
     Ok(runs)
 }
 
-/// A log may have been longer than it is now, too: its last write may be another lost one.
-fn lost_end_row(end_offset: i64) -> StateRow {
-    let value = Some(Bytes::copy_from_slice(&end_offset.to_be_bytes()));
-    StateRow { kind: StateKind::Partition, key: Bytes::from_static(LOST_END), value }
+fn offset_row(name: &'static [u8], offset: i64) -> StateRow {
+    let value = Some(Bytes::copy_from_slice(&offset.to_be_bytes()));
+    StateRow { kind: StateKind::Partition, key: Bytes::from_static(name), value }
 }
 
 #[cfg(test)]
@@ -153,15 +233,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_fits_only_if_no_truncation_and_no_new_epoch_can_hide_before_it() {
-        let fits_at = |start_offset, leader_epoch, may_begin_epoch| {
+    fn a_run_fits_only_if_no_truncation_can_hide_before_it() {
+        let fits_at = |start_offset, leader_epoch, is_replicated| {
             let offsets = start_offset..start_offset + 5;
             let run = SavedRun { batches: Bytes::new(), leader_epoch, offsets, record_count: 5 };
-            fits(&run, 10, Some(3), may_begin_epoch)
+            fits(&run, 10, Some(3), is_replicated)
         };
 
-        assert_eq!([9, 10, 12].map(|offset| fits_at(offset, 3, false)), [false, true, true]);
-        assert_eq!([9, 10, 12].map(|offset| fits_at(offset, 4, true)), [false, true, false]);
-        assert_eq!([9, 10, 12].map(|offset| fits_at(offset, 4, false)), [false; 3]);
+        assert_eq!([9, 10, 12].map(|offset| fits_at(offset, 3, true)), [false, true, true]);
+        assert_eq!([9, 10, 12].map(|offset| fits_at(offset, 4, false)), [false, true, true]);
+        assert_eq!([9, 10, 12].map(|offset| fits_at(offset, 4, true)), [false; 3]);
+        assert_eq!([9, 10, 12].map(|offset| fits_at(offset, 2, false)), [false; 3]);
     }
 }

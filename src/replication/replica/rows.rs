@@ -27,7 +27,7 @@ pub const MOVE_ENDED: &[u8] = b"move-ended";
 /// An epoch after the partition's last lost tail whose leader had all records of this log.
 pub const MATCHED_EPOCH: &[u8] = b"matched-epoch";
 /// The high watermark at the last append or checkpoint, of a partition with several replicas.
-pub const HIGH_WATERMARK: &[u8] = b"high-watermark";
+pub const HIGH_WATERMARK: &[u8] = crate::log::saved_runs::HIGH_WATERMARK;
 /// The first offset that may be missing within the log, because `ottla store repair` has removed records. The replica copies them from another one.
 pub const GAP: &[u8] = crate::store::check::GAP;
 /// Set beside it if the rows of aborted transactions were lost with the records. Those may have begun before the gap.

@@ -17,6 +17,7 @@ pub(super) mod rebuild;
 #[cfg(test)]
 mod rebuild_tests;
 pub(super) mod salvage;
+pub(super) mod unfinished_cut;
 
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -175,12 +176,7 @@ impl<'a> Recovery<'a> {
             tracing::error!(%damage, "there are record files that the index does not know");
             return Err(missing_index(&cursor));
         }
-        let damage = damage.filter(|damage| {
-            if self.options.cut_damage {
-                tracing::warn!(%damage, "removing everything after the damage");
-            }
-            !self.options.cut_damage
-        });
+        let damage = self.reason_not_to_write(damage)?;
         let (mut current, mut leftovers, mut saved) = (None, Vec::new(), Vec::new());
         if damage.is_none() {
             saved = self.salvage(&file_ids, &cursor)?;
@@ -199,6 +195,18 @@ impl<'a> Recovery<'a> {
             };
         }
         Ok(Recovered { end, next_file_id, next_moved_file_id, current, groups_applied, leftovers, damage, saved })
+    }
+
+    /// A repair has none, because it cuts the damage off.
+    fn reason_not_to_write(&self, damage: Option<StoreError>) -> Result<Option<StoreError>, StoreError> {
+        if !self.options.cut_damage {
+            return Ok(unfinished_cut::find(&self.options.path)?.or(damage));
+        }
+
+        if let Some(damage) = damage {
+            tracing::warn!(%damage, "removing everything after the damage");
+        }
+        Ok(None)
     }
 
     /// Opens a file to read its groups. Syncs it first, and then reads from the device. So recovery uses no data that exists only in the page cache after a
@@ -363,7 +371,27 @@ impl<'a> Recovery<'a> {
                 Err(error) => tracing::warn!(%error, file, "cannot save the records behind an incomplete write"),
             }
         }
-        Ok(salvage.saved)
+        if self.options.cut_damage { self.note_cut(salvage.saved) } else { Ok(salvage.saved) }
+    }
+
+    /// Returns the files of an interrupted repair, and the new ones after them.
+    fn note_cut(&self, mut new: Vec<SavedRuns>) -> Result<Vec<SavedRuns>, StoreError> {
+        let mut files = unfinished_cut::read(&self.options.path)?;
+        new.retain(|one| files.iter().all(|known| known.path != one.path));
+        if new.is_empty() {
+            return Ok(files);
+        }
+
+        files.extend(new);
+        if let Err(error) = unfinished_cut::write(&self.options.path, &files)
+            && !self.options.cut_unsaved
+        {
+            let what = format!(
+                "cannot note the records behind a lost write ({error}). Free some space, or go on with `ottla store repair --lose-records`"
+            );
+            return Err(StoreError::Io { file: crate::TRUNCATED.into(), what });
+        }
+        Ok(files)
     }
 
     /// Says which files with live records are missing. Their readers get an error, and everything else is served.

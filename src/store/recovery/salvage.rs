@@ -4,27 +4,61 @@
 //! they go to `truncated/TOPIC_ID-PARTITION/`, in the format of Kafka's segments. A repair appends them again where that
 //! is safe (`log/saved_runs.rs`).
 
-use std::collections::BTreeMap;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use crate::format::record_file::file_name;
 use crate::format::walk::Walked;
-use crate::format::write_group::Change;
+use crate::format::write_group::{Change, Entry};
 use crate::index::table::Table;
 use crate::types::TopicIdPartition;
 use crate::types::id::uuid_text;
-use crate::{LocalId, StoreError, spare};
+use crate::{LocalId, StateKind, StateRow, StoreError, spare};
 
 /// In the log directory, for records that a log has given up.
 pub const TRUNCATED: &str = "truncated";
 
 /// A file in [`TRUNCATED`] with runs of one partition, in the order in which they were written.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SavedRuns {
-    pub local_id: LocalId,
     pub path: PathBuf,
+    pub partition: AtCut,
+    /// The kinds and keys of the partition's rows that were cut off, up to the end of this file.
+    row_keys: BTreeSet<(u8, Vec<u8>)>,
+}
+
+impl SavedRuns {
+    /// Whether the cut has taken this row. Only for [`StateKind::Partition`] and [`StateKind::LeaderEpoch`].
+    pub fn has_row(&self, kind: StateKind, key: &[u8]) -> bool {
+        self.row_keys.contains(&(kind as u8, key.to_vec()))
+    }
+}
+
+/// What the cut has left of a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AtCut {
+    Shortened {
+        local_id: LocalId,
+        end_offset: i64,
+    },
+    /// It was created behind the cut, with these keys and values of [`StateKind::Partition`].
+    NotCreated {
+        id: TopicIdPartition,
+        rows: Vec<(Vec<u8>, Vec<u8>)>,
+    },
+    /// The lost write has created it, or the store has another log of that partition.
+    #[default]
+    Unusable,
+}
+
+#[derive(Default)]
+struct Partition {
+    id: Option<TopicIdPartition>,
+    at_cut: AtCut,
+    row_keys: BTreeSet<(u8, Vec<u8>)>,
 }
 
 struct IntactRun {
@@ -37,14 +71,21 @@ pub(super) struct Salvage<'a> {
     log_dir: &'a Path,
     /// The first group that is cut.
     from_sequence: u64,
-    partitions: BTreeMap<LocalId, TopicIdPartition>,
+    partitions: BTreeMap<LocalId, Partition>,
+    /// Those of `partitions`.
+    ids: BTreeSet<TopicIdPartition>,
     pub saved: Vec<SavedRuns>,
 }
 
 impl<'a> Salvage<'a> {
     pub(super) fn new(log_dir: &'a Path, table: &Table, from_sequence: u64) -> Self {
-        let partitions = table.values().into_iter().map(|(local_id, value)| (local_id, value.id)).collect();
-        Self { log_dir, from_sequence, partitions, saved: Vec::new() }
+        let partitions = table.values().into_iter().map(|(local_id, value)| {
+            let at_cut = AtCut::Shortened { local_id, end_offset: value.log_end_offset };
+            (local_id, Partition { id: Some(value.id), at_cut, ..Partition::default() })
+        });
+        let partitions: BTreeMap<_, _> = partitions.collect();
+        let ids = partitions.values().filter_map(|partition| partition.id).collect();
+        Self { log_dir, from_sequence, partitions, ids, saved: Vec::new() }
     }
 
     /// Saves the runs of one record file from byte `start` on. A repetition writes the same files.
@@ -95,9 +136,7 @@ impl<'a> Salvage<'a> {
         for group_position in group_positions {
             let Some(group) = walked.begun_group_at(group_position)? else { continue };
             for (entry, position) in group.entries.into_iter().zip(group.positions) {
-                if let Change::Create(id) = entry.change {
-                    self.partitions.insert(entry.local_id, id);
-                }
+                self.note(&entry);
                 let Change::Append { base_offset, run_bytes, run_crc, .. } = entry.change else { continue };
 
                 let length_bytes = run_bytes as usize;
@@ -108,6 +147,28 @@ impl<'a> Salvage<'a> {
             }
         }
         Ok(runs)
+    }
+
+    fn note(&mut self, entry: &Entry) {
+        let partition = self.partitions.entry(entry.local_id).or_default();
+        match (&entry.change, &mut partition.at_cut) {
+            (Change::Create(id), at_cut) => {
+                partition.id = Some(*id);
+                if self.ids.insert(*id) {
+                    *at_cut = AtCut::NotCreated { id: *id, rows: Vec::new() };
+                }
+            }
+            // The first rows are written together with the creation.
+            (Change::State, AtCut::NotCreated { rows, .. }) if partition.row_keys.is_empty() => {
+                let own = entry.rows.iter().filter(|row| row.kind == StateKind::Partition);
+                rows.extend(own.filter_map(|row| Some((row.key.to_vec(), row.value.as_ref()?.to_vec()))));
+            }
+            _ => {}
+        }
+
+        let is_wanted =
+            |row: &&StateRow| row.value.is_some() && matches!(row.kind, StateKind::Partition | StateKind::LeaderEpoch);
+        partition.row_keys.extend(entry.rows.iter().filter(is_wanted).map(|row| (row.kind as u8, row.key.to_vec())));
     }
 
     fn write(&self, walked: &mut Walked, runs: &BTreeMap<LocalId, Vec<IntactRun>>) -> io::Result<Vec<SavedRuns>> {
@@ -122,7 +183,8 @@ impl<'a> Salvage<'a> {
             for run in runs {
                 file.write_all(walked.read(run.position, run.length_bytes).map_err(io::Error::other)?)?;
             }
-            saved.push(SavedRuns { local_id: *local_id, path: path.clone() });
+            let Partition { at_cut, row_keys, .. } = &self.partitions[local_id];
+            saved.push(SavedRuns { path: path.clone(), partition: at_cut.clone(), row_keys: row_keys.clone() });
             unsynced.extend([path, folder]);
         }
 
@@ -132,7 +194,7 @@ impl<'a> Salvage<'a> {
     }
 
     fn folder_of(&self, local_id: LocalId) -> PathBuf {
-        let name = match self.partitions.get(&local_id) {
+        let name = match self.partitions[&local_id].id {
             Some(id) => format!("{}-{}", uuid_text(id.topic_id), id.partition),
             // The lost group has created it. No topic's retention deletes a folder with such a name.
             None => format!("unknown.{}", local_id.0),
@@ -150,7 +212,7 @@ mod tests {
     use crate::conformance::{append_of, block_on, content, create, read};
     use crate::disk::{DiskStore, StoreOptions};
     use crate::io::BLOCK_BYTES;
-    use crate::{Done, Durability, LogStore, StoreAdmin};
+    use crate::{Done, Durability, Health, LogStore, StoreAdmin, StoreStatus};
 
     const RUN_BYTES: usize = 500;
 
@@ -251,6 +313,24 @@ mod tests {
         let broken = store.check(|_, _| {}).unwrap();
         assert_eq!(Vec::from_iter(broken.iter().map(|run| run.base_offset)), [1]);
         block_on(store.close()).unwrap();
+    }
+
+    #[test]
+    fn a_repair_that_ends_early_leaves_its_files_to_the_next_one() {
+        let killed = Killed::new();
+        killed.damage(1, header);
+        let repair = || DiskStore::open(StoreOptions { cut_damage: true, ..options(killed.folder.path()) }).unwrap();
+        drop(repair());
+        assert!(matches!(killed.open(true).health(), Health::ReadOnly { .. }));
+
+        let store = repair();
+        let [saved] = store.saved_runs() else { panic!("{:?}", store.saved_runs()) };
+        assert_eq!(fs::read(&saved.path).unwrap(), killed.runs(&[2, 3, 4]));
+        assert_eq!(saved.partition, AtCut::Shortened { local_id: killed.local_id, end_offset: 1 });
+
+        store.end_cut().unwrap();
+        drop(store);
+        assert_eq!(killed.open(true).health(), Health::Writable);
     }
 
     #[test]
