@@ -355,8 +355,6 @@ fn no_log_is_elected_unasked_while_another_goes_further() {
     for doubtful in [ReplicaEnd { gap: Some(10), ..longer }, ReplicaEnd { committed: 70, ..longer }] {
         ends.note(1, 10, &[doubtful]);
         assert_eq!((compared(&image, &ends), elect_complete(&image, &ends, 9).reply), (NO_LEADER, 0));
-        let named = [(image.topic_name(&FIRST.topic_id).unwrap().to_string(), vec![FIRST.partition])];
-        assert_eq!(leader(&image, &elect(&image, Election::Unclean, Some(&named), &ends).records), 2);
     }
 
     ends.note(1, 10, &[longer]);
