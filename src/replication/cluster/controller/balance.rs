@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::drains::{Drains, Undrained};
 use super::orphans::Orphans;
 use super::propose::Proposals;
+use super::starts::Starts;
 use crate::cluster::decide::elections;
 use crate::cluster::decide::growth::{self, Hosts};
 use crate::cluster::decide::log_ends::{LogEnds, Undecided};
@@ -77,16 +78,18 @@ impl Balancer {
         let mut seen = self.publisher.image().offset();
         let mut waits = HashMap::new();
         let (mut hosts, mut must_retry) = (Hosts::default(), true);
+        let mut starts = Starts::new(&self.publisher.image());
         loop {
             tokio::select! {
                 () = self.publisher.wait_applied(seen + 1) => {}
                 // The sender lives as long as `self`.
                 _ = told.changed() => {}
                 () = sleep_until(next_balance.unwrap_or_else(Instant::now)), if next_balance.is_some() => {}
-                () = sleep(WARN_AFTER), if !waits.is_empty() || must_retry => {}
+                () = sleep(WARN_AFTER), if !waits.is_empty() || must_retry || starts.has_any() => {}
             }
             let image = self.publisher.image();
             seen = image.offset();
+            starts.note(&image);
             let is_due = next_balance.is_some_and(|at| at <= Instant::now());
             if is_due {
                 next_balance = Instant::now().checked_add(interval);
@@ -99,7 +102,7 @@ impl Balancer {
                 if elect(&image).reply > 0 {
                     self.repeat("those with most records, after others have lost theirs", elect).await;
                 }
-                self.elect_unclean(&image).await;
+                self.elect_unclean(&image, starts.clone()).await;
                 if is_due && !self.elect_preferred().await {
                     next_balance = Instant::now().checked_add(interval.min(BALANCE_RETRY));
                 }
@@ -198,11 +201,12 @@ impl Balancer {
     }
 
     /// Elects leaders that may lack records, where topics allow that.
-    async fn elect_unclean(&self, image: &MetadataImage) {
+    async fn elect_unclean(&self, image: &MetadataImage, starts: Starts) {
         let (node, default) = (self.node_id, self.config.allows_unclean);
         let allows = move |image: &MetadataImage, topic: &Topic| elections::allows_unclean(image, topic, node, default);
         let elect = move |image: &MetadataImage, ends: &LogEnds| {
-            elections::elect_unclean(image, ends, |topic| allows(image, topic), MOST_ELECTIONS)
+            let is_due = |topic: &Topic| allows(image, topic) && !starts.concern(image, ends, topic);
+            elections::elect_unclean(image, ends, is_due, MOST_ELECTIONS)
         };
         if elect(image, &self.orphans.now()).reply > 0 {
             let ends = self.orphans.settled(|| self.publisher.image(), allows).await;

@@ -11,5 +11,6 @@ pub(super) mod pace;
 pub(super) mod propose;
 mod seats;
 pub(super) mod sessions;
+mod starts;
 pub(super) mod telemetry;
 pub(super) mod voters;
