@@ -15,6 +15,7 @@ mod divergence;
 mod failed_reads;
 mod faults;
 mod full_disks;
+mod given_up;
 mod handovers;
 mod late_brokers;
 mod machine;
@@ -633,12 +634,8 @@ impl World {
     }
 
     async fn heal(&mut self) {
-        self.heal_within(HEALS_WITHIN).await;
-    }
-
-    async fn heal_within(&mut self, limit: Duration) {
         self.end_faults().await;
-        let deadline = Instant::now() + limit;
+        let deadline = Instant::now() + HEALS_WITHIN;
         self.check();
         while !self.is_healed() {
             if Instant::now() >= deadline {
@@ -666,7 +663,7 @@ impl World {
                         process.cluster.quorum_status()
                     ));
                 }
-                panic!("does not heal within {limit:?}: {told:#?} {:#?}", self.seen.lock().events);
+                panic!("does not heal within {HEALS_WITHIN:?}: {told:#?} {:#?}", self.seen.lock().events);
             }
             sleep(Duration::from_millis(50)).await;
             self.check();

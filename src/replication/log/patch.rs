@@ -66,8 +66,8 @@ pub struct Patch {
     pub takes_only_deletions: bool,
     /// The same below this offset, except where bytes are damaged. Elsewhere compaction has removed the missing values.
     pub keeps_gaps_below: i64,
-    /// Set if its holes may have come from a leader. The log has a batch just below this offset, behind all of them.
-    pub has_copied_holes_below: Option<i64>,
+    /// Set if an unknown epoch may begin in its holes. The log has a batch just below this offset, behind all of them.
+    pub may_hide_epochs_below: Option<i64>,
     /// Whether the log may lack the rows of aborted transactions also where compaction has removed others.
     pub lacks_aborts: bool,
     place: Arc<Place>,
@@ -168,7 +168,7 @@ impl PartitionLog {
             open_at_source: Vec::new(),
             takes_only_deletions: false,
             keeps_gaps_below: 0,
-            has_copied_holes_below: None,
+            may_hide_epochs_below: None,
             lacks_aborts: false,
             truncations: self.truncations(),
         };

@@ -623,7 +623,7 @@ impl Followed {
         let Some(records) = data.records.as_ref().filter(|records| !records.is_empty()) else { return false };
         let is_taken = data.error_code == 0 && !self.has_gap && self.check == Check::Passed;
         // The leader may have compacted further since its last answer.
-        let explained_end = self.gap_causes.map(|causes| causes.holes_from);
+        let explained_end = self.gap_causes.as_ref().map(|causes| causes.holes_from);
         is_taken
             && gap_causes::end_of_gaps(records, self.asked_from) > explained_end
             && !self.partition.config().cleanup_compact
@@ -634,7 +634,7 @@ impl Followed {
         let room = replicator.replicas.check_room_to_copy(&self.partition, || replicator.cluster.image());
         room.map_err(|error| ReplicaError::Log(error.into()))?;
 
-        let gap_causes = self.gap_causes.unwrap_or(GapCauses::UNKNOWN);
+        let gap_causes = self.gap_causes.clone().unwrap_or(GapCauses::UNKNOWN);
         let written = self.partition.queue_replicated(records, self.leader_epoch, gap_causes, others_in_sync)?;
         if self.partition.is_catching_up()
             && let Some(directory) = replicator.replicas.space().directory_of(&self.partition)

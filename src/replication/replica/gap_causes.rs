@@ -3,6 +3,7 @@
 //! backup, or the compaction has ended under 0.2.0.
 
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 use super::leaders::Leaders;
 use super::{Partition, ReplicaManager, ask_leader};
@@ -20,16 +21,35 @@ pub struct AskGapCauses {
 }
 
 /// A gap between the two offsets needs no note, or the leader does not know its cause either.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GapCauses {
     /// Below this offset, compaction may have removed tombstones. An archive that ends earlier may have deleted keys.
     pub purged_end: i64,
     /// From this offset on, a gap is a hole. A replica that comes later may have its records.
     pub holes_from: i64,
+    /// `None` if the leader does not know the leader epochs within its holes.
+    pub epochs_in_holes: Option<EpochStarts>,
+}
+
+/// Where leader epochs begin among some offsets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EpochStarts {
+    pub offsets: Range<i64>,
+    pub starts: Vec<i64>,
 }
 
 impl GapCauses {
-    pub const UNKNOWN: Self = Self { purged_end: 0, holes_from: i64::MAX };
+    pub const UNKNOWN: Self = Self { purged_end: 0, holes_from: i64::MAX, epochs_in_holes: None };
+
+    /// A follower learns of an epoch from its first batch, so it misses one that begins in a gap. A repair leaves an empty
+    /// batch there, but one of 0.2.0 does not.
+    pub(super) fn may_hide_epoch(&self, gap: Range<i64>) -> bool {
+        let has_none = |known: &EpochStarts| {
+            let is_known = known.offsets.start <= gap.start && gap.end <= known.offsets.end;
+            is_known && !known.starts.iter().any(|start| gap.contains(start))
+        };
+        !self.epochs_in_holes.as_ref().is_some_and(has_none)
+    }
 }
 
 impl Call for AskGapCauses {

@@ -414,7 +414,7 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// Whether a committed transaction may have no marker once this patch is applied.
+    /// Whether a committed transaction may have no marker once this patch is applied, or an open one a stand-in.
     fn may_lack_markers(&self, patch: &Patch, outcome: Outcome) -> bool {
         let is_repaired = self.partition.damage().has_holes;
         let stays_incomplete = outcome == Outcome::Done && patch.first_missing(patch.offsets.start).is_some();
@@ -424,7 +424,9 @@ impl<'a> Attempt<'a> {
         // A repair writes no stand-in if the transaction's records are evicted. And in a log that is not compacted, a
         // patch may have replaced the stand-in before a restart, which nothing has noted.
         let may_lack_stand_in = self.partition.log().has_evicted() || !self.is_compacted;
-        may_remove_marker || (is_repaired && stays_incomplete && may_lack_stand_in)
+        // The checks after a truncation leave a damaged run out. So it may have a false stand-in, or the offset for a missing one.
+        let was_left_out = patch.damage.is_some() && stays_incomplete;
+        may_remove_marker || was_left_out || (is_repaired && stays_incomplete && may_lack_stand_in)
     }
 
     /// Call it before a patch of these offsets is applied.
@@ -508,7 +510,7 @@ impl<'a> Attempt<'a> {
         };
 
         if outcome == Outcome::Done {
-            if has_holes && !self.is_compacted {
+            if !self.is_compacted {
                 self.give_up(patch, &answers).await?;
             }
             let log = self.partition.log();

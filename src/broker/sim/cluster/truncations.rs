@@ -48,7 +48,7 @@ pub(super) async fn elect_alone(world: &mut World, elected: BrokerId) {
     }
 }
 
-async fn write_alone(leader: &Partition, mut builder: BatchBuilder) {
+pub(super) async fn write_alone(leader: &Partition, mut builder: BatchBuilder) {
     builder.add(1, Some(b"key"), Some(b"value"), &[]);
     append_alone(leader, builder).await;
 }

@@ -7,10 +7,10 @@ use crate::log::{LogError, PartitionLog};
 use crate::protocol::record_batch::BatchHeader;
 
 impl Patch {
-    /// A follower learns of an epoch from its first batch. So if the epoch changes across a copied hole, the log does not
-    /// know where, and cannot tell the real records from a discarded tail of the older epoch.
+    /// A follower learns of an epoch from its first batch. If a copied hole may hide that batch, the log does not
+    /// know where the epoch changes, and cannot tell the real records from a discarded tail of the older one.
     pub(super) fn is_epoch_certain(&self, log: &PartitionLog, header: &BatchHeader) -> Result<bool, LogError> {
-        let Some(end_offset) = self.has_copied_holes_below else { return Ok(true) };
+        let Some(end_offset) = self.may_hide_epochs_below else { return Ok(true) };
         // A stand-in that was made here only repeats the log's guess.
         let next = self.batches.range(header.base_offset..).find(|(_, batch)| !batch.is_stand_in());
         let behind = next.map_or(end_offset - 1, |(base_offset, _)| *base_offset);

@@ -53,7 +53,7 @@ fn are_in_sync(state: &PartitionState, one: BrokerId, other: BrokerId) -> bool {
 }
 
 impl Attempt<'_> {
-    /// For a patch of a repaired log that has got all it can.
+    /// For a patch that has got all it can. Its log was repaired, or is damaged and follows the repair of another one.
     pub(super) async fn give_up(&self, patch: &Patch, answers: &[(BrokerId, Answer)]) -> Result<(), LogError> {
         #[cfg(any(test, feature = "testing"))]
         if crate::sim::old_bugs::OldBug::ForgottenHoles.is_back() {
@@ -61,7 +61,7 @@ impl Attempt<'_> {
         }
         let Some(from_offset) = patch.first_missing(patch.offsets.start) else { return Ok(()) };
         let asked = answers.iter().filter(|(_, answer)| *answer != Answer::Silent).map(|(id, _)| *id).collect();
-        self.add_given_up(GivenUp { offsets: from_offset..patch.offsets.end, asked, is_copied: false }).await
+        self.add_given_up(GivenUp { offsets: from_offset..patch.offsets.end, asked, may_hide_epochs: false }).await
     }
 
     pub(super) async fn store_copied_holes(&self) -> Result<(), LogError> {
@@ -133,7 +133,7 @@ impl Attempt<'_> {
             }
 
             patch.offsets.end = patch.offsets.end.min(unread.end);
-            patch.has_copied_holes_below = given_up.is_copied.then_some(unread.end);
+            patch.may_hide_epochs_below = given_up.may_hide_epochs.then_some(unread.end);
             let before = patch.clone();
             if self.copy(source, &mut patch, Undecided::Wait).await? == Answer::Silent {
                 return Ok(false);

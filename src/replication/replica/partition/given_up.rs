@@ -10,7 +10,7 @@ use super::{Partition, rows};
 use crate::log::LogError;
 use crate::log::patch::is_stand_in;
 use crate::protocol::record_batch::Batches;
-use crate::replica::gap_causes::GapCauses;
+use crate::replica::gap_causes::{EpochStarts, GapCauses};
 use crate::store::StateRow;
 use crate::types::BrokerId;
 
@@ -21,8 +21,8 @@ pub struct GivenUp {
     pub offsets: Range<i64>,
     /// The replicas that have given all they had of these offsets.
     pub asked: BTreeSet<BrokerId>,
-    /// Whether some holes came from a leader. This log has never seen the leader epochs within those.
-    pub is_copied: bool,
+    /// Whether a leader epoch may begin in a hole without this log knowing it. Only a hole that came from a leader hides one.
+    pub may_hide_epochs: bool,
 }
 
 impl GivenUp {
@@ -30,7 +30,11 @@ impl GivenUp {
     pub fn join(self, other: Option<&Self>) -> Self {
         let Some(other) = other else { return self };
         let offsets = self.offsets.start.min(other.offsets.start)..self.offsets.end.max(other.offsets.end);
-        Self { offsets, asked: &self.asked & &other.asked, is_copied: self.is_copied || other.is_copied }
+        Self {
+            offsets,
+            asked: &self.asked & &other.asked,
+            may_hide_epochs: self.may_hide_epochs || other.may_hide_epochs,
+        }
     }
 
     pub fn row(&self) -> StateRow {
@@ -46,15 +50,15 @@ impl GivenUp {
         let mut value = Vec::new();
         value.put_i64(self.offsets.start);
         value.put_i64(self.offsets.end);
-        value.put_u8(self.is_copied.into());
+        value.put_u8(self.may_hide_epochs.into());
         self.asked.iter().for_each(|id| value.put_i32(*id));
         value
     }
 
     pub(super) fn parse(mut value: &[u8]) -> Option<Self> {
         let offsets = value.try_get_i64().ok()?..value.try_get_i64().ok()?;
-        let is_copied = value.try_get_u8().ok()? != 0;
-        Some(Self { offsets, asked: std::iter::from_fn(|| value.try_get_i32().ok()).collect(), is_copied })
+        let may_hide_epochs = value.try_get_u8().ok()? != 0;
+        Some(Self { offsets, asked: std::iter::from_fn(|| value.try_get_i32().ok()).collect(), may_hide_epochs })
     }
 }
 
@@ -87,7 +91,7 @@ impl Partition {
         let repaired = unsearched.map(|from| GivenUp {
             offsets: from..self.log.end_offset(),
             asked: BTreeSet::new(),
-            is_copied: false,
+            may_hide_epochs: false,
         });
         if let Some(given_up) = repaired.map(|repaired| repaired.join(noted.as_ref())).or(noted) {
             self.set_given_up(Some(given_up));
@@ -118,32 +122,45 @@ impl Partition {
     pub(in crate::replica) fn gap_causes(&self) -> Result<GapCauses, LogError> {
         let (compacted_end, purged_end) = (self.log.compacted_end()?, self.log.purged_end()?);
         // Each copied gap raises the purged end, so only these notes show that one is a hole.
-        let first_hole = self.look_at_damage(|damage| {
-            damage.given_up.iter().chain(&damage.copied_holes).map(|holes| holes.offsets.start).min()
+        let holes = self.look_at_damage(|damage| {
+            damage.given_up.iter().chain(&damage.copied_holes).cloned().reduce(|all, one| all.join(Some(&one)))
         });
-        let holes_from = purged_end.min(first_hole.unwrap_or(i64::MAX)).max(compacted_end);
-        Ok(GapCauses { purged_end: purged_end.min(compacted_end), holes_from })
+        let first_hole = holes.as_ref().map_or(i64::MAX, |holes| holes.offsets.start);
+        let holes_from = purged_end.min(first_hole).max(compacted_end);
+
+        let known = holes.filter(|holes| !holes.may_hide_epochs);
+        let epochs_in_holes = known.map(|holes| self.epoch_starts(holes.offsets)).transpose()?;
+        Ok(GapCauses { purged_end: purged_end.min(compacted_end), holes_from, epochs_in_holes })
+    }
+
+    fn epoch_starts(&self, offsets: Range<i64>) -> Result<EpochStarts, LogError> {
+        let epochs = self.log.epochs()?;
+        // A log that knows no epoch at an offset takes it for epoch 0.
+        let starts = epochs.entries().iter().filter(|entry| entry.epoch > 0).map(|entry| entry.start_offset);
+        Ok(EpochStarts { starts: starts.filter(|start| offsets.contains(start)).collect(), offsets })
     }
 
     /// A follower copies the holes that its leader has given up. Call it before the append.
-    pub(super) fn holes_among(&self, records: &Bytes, holes_from: i64, leader: BrokerId) -> Option<GivenUp> {
+    pub(super) fn holes_among(&self, records: &Bytes, causes: &GapCauses, leader: BrokerId) -> Option<GivenUp> {
         let config = self.config.load();
-        if holes_from == i64::MAX || config.cleanup_compact || config.was_compacted {
+        if causes.holes_from == i64::MAX || config.cleanup_compact || config.was_compacted {
             return None;
         }
 
         let mut next_offset = self.log.next_offset();
         let mut offsets: Option<Range<i64>> = None;
+        let mut may_hide_epochs = false;
         for batch in Batches::new(records).map_while(Result::ok) {
             let end_offset = batch.header.last_offset() + 1;
             let is_hole = batch.header.base_offset > next_offset || is_stand_in(&batch.header);
-            if is_hole && next_offset >= holes_from {
+            if is_hole && next_offset >= causes.holes_from {
                 // With the batch behind it, which may be a stand-in.
                 offsets = Some(offsets.map_or(next_offset, |known| known.start)..end_offset);
+                may_hide_epochs |= causes.may_hide_epoch(next_offset..batch.header.base_offset);
             }
             next_offset = next_offset.max(end_offset);
         }
-        offsets.map(|offsets| GivenUp { offsets, asked: [leader].into(), is_copied: true })
+        offsets.map(|offsets| GivenUp { offsets, asked: [leader].into(), may_hide_epochs })
     }
 
     pub(super) fn resume_copied_holes(&self, rows: &rows::Rows) {
@@ -190,31 +207,48 @@ mod tests {
     #[tokio::test]
     async fn a_copied_hole_is_known_after_a_restart_and_is_passed_on_as_one() {
         let (store, partition) = fixture();
-        let causes = GapCauses { purged_end: 0, holes_from: 0 };
-        copy_gap(&partition, causes).await;
+        let causes = GapCauses { holes_from: 0, ..GapCauses::UNKNOWN };
+        copy_gap(&partition, causes.clone()).await;
 
         let restarted = open(&store);
         assert_eq!(restarted.find_gap(), None);
-        assert_eq!(restarted.copied_holes(), [GivenUp { offsets: 0..11, asked: [LEADER].into(), is_copied: true }]);
+        assert_eq!(
+            restarted.copied_holes(),
+            [GivenUp { offsets: 0..11, asked: [LEADER].into(), may_hide_epochs: true }]
+        );
         assert_eq!(restarted.gap_causes(), Ok(causes));
     }
 
     #[tokio::test]
+    async fn a_copy_knows_the_epochs_in_a_hole_only_if_its_leader_does_and_none_begins_in_a_gap() {
+        for (offsets, start, is_known) in [(0..11, 10, true), (0..11, 9, false), (1..11, 10, false), (0..9, 10, false)]
+        {
+            let (_store, partition) = fixture();
+            let epochs_in_holes = Some(EpochStarts { offsets, starts: vec![start] });
+            copy_gap(&partition, GapCauses { purged_end: 0, holes_from: 0, epochs_in_holes }).await;
+
+            assert_eq!(partition.copied_holes()[0].may_hide_epochs, !is_known);
+            assert_eq!(partition.gap_causes().unwrap().epochs_in_holes.is_some(), is_known);
+        }
+    }
+
+    #[tokio::test]
     async fn a_gap_that_may_be_from_compaction_is_no_hole() {
-        for (told, purged_end) in [(GapCauses { purged_end: 11, holes_from: 11 }, 11), (GapCauses::UNKNOWN, 0)] {
+        let compacted = GapCauses { purged_end: 11, holes_from: 11, epochs_in_holes: None };
+        for (told, purged_end) in [(compacted, 11), (GapCauses::UNKNOWN, 0)] {
             let (_store, partition) = fixture();
             copy_gap(&partition, told).await;
 
             assert_eq!(partition.copied_holes(), []);
-            assert_eq!(partition.gap_causes(), Ok(GapCauses { purged_end, holes_from: 11 }));
+            assert_eq!(partition.gap_causes(), Ok(GapCauses { purged_end, holes_from: 11, epochs_in_holes: None }));
         }
     }
 
     #[test]
     fn joined_holes_are_stored_with_the_replicas_that_were_asked_for_all() {
-        let earlier = GivenUp { offsets: 5..9, asked: [1, 2, 4].into(), is_copied: true };
-        let joined = GivenUp { offsets: 20..30, asked: [2, 3, 4].into(), is_copied: false }.join(Some(&earlier));
-        assert_eq!(joined, GivenUp { offsets: 5..30, asked: [2, 4].into(), is_copied: true });
+        let earlier = GivenUp { offsets: 5..9, asked: [1, 2, 4].into(), may_hide_epochs: true };
+        let joined = GivenUp { offsets: 20..30, asked: [2, 3, 4].into(), may_hide_epochs: false }.join(Some(&earlier));
+        assert_eq!(joined, GivenUp { offsets: 5..30, asked: [2, 4].into(), may_hide_epochs: true });
         assert_eq!(joined.row().value.as_deref().and_then(GivenUp::parse), Some(joined));
         assert_eq!(GivenUp::parse(&[0; 15]), None);
     }

@@ -305,7 +305,7 @@ impl Partition {
         let flush_messages = if takes_over && self.sync_sole_replica { 1 } else { self.config.load().flush_messages };
         let (replicas, leader) = (unchanged.replicas, unchanged.leader);
         self.tail_source.store(leader, Ordering::Relaxed);
-        let holes = self.holes_among(records, gap_causes.holes_from, leader);
+        let holes = self.holes_among(records, &gap_causes, leader);
         let compacted_below = self.compacted_below().max(gap_causes.purged_end);
         let holes_row = holes.as_ref().map(GivenUp::copied_row);
         let copying = Copying { row, flush_messages, may_use_reserve: false, compacted_below, holes_row };
