@@ -135,6 +135,9 @@ impl<'a> Scrubber<'a> {
         let round_ends_at = Instant::now() + ROUND;
         while let Some(cursor) = self.progress.cursor.filter(|_| self.may_read() && Instant::now() < round_ends_at) {
             let Some(step) = self.read(cursor).await else { continue };
+            if let Some((file, position)) = &step.broken_group {
+                warn!(log_dir = %self.path.display(), file, position, "the scrub has found a damaged write in a record file. It checks the records from there on by the index. Check the disk");
+            }
             self.damaged_runs.increment(step.suspects.len() as u64);
             if !step.suspects.is_empty() {
                 self.save_or_repeat(&step).await;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::{Reader, end_of};
 use crate::format::record_file::{FILE_HEADER_BYTES, FileKind, Seed, file_name};
-use crate::format::walk::Walked;
+use crate::format::walk::{ReadGroup, Walked};
 use crate::format::write_group::Change;
 use crate::index::values::{Row, RunValue};
 use crate::io::errors::is_loss;
@@ -78,6 +78,8 @@ pub struct ScrubStep {
     /// For a rate limit. Short reads and searches in the index count for more than their bytes.
     pub cost_bytes: u64,
     pub suspects: Vec<SuspectRun>,
+    /// The file and the position of a write group that cannot be followed. Its runs may be intact.
+    pub broken_group: Option<(String, u64)>,
     /// Why some records were left out.
     pub error: Option<StoreError>,
 }
@@ -145,7 +147,13 @@ impl Step<'_> {
         let step_end = end.min(cursor.position.saturating_add(STEP_BYTES));
         while cursor.position < step_end {
             let reading = timer.run();
-            let (group_end, wrong_runs) = check_group(&mut walked, cursor.position)?;
+            let group = walked.group_at(cursor.position);
+            // Without a known end, the groups may just have ended here.
+            let is_broken = walked.has_lost_part || (matches!(group, Ok(None)) && end < u64::MAX);
+            if is_broken && reader.is_alive(file_id) {
+                self.found.broken_group = Some((reader.name_of(file_id), cursor.position));
+            }
+            let (group_end, wrong_runs) = check_group(&mut walked, group.ok()??)?;
             drop(reading);
 
             for WrongRun { local_id, base_offset, position } in wrong_runs {
@@ -243,8 +251,8 @@ struct WrongRun {
 }
 
 /// Also returns where the group ends. `None` if it cannot be read.
-fn check_group(walked: &mut Walked, position: u64) -> Option<(u64, Vec<WrongRun>)> {
-    let (seed, group) = (walked.seed, walked.group_at(position).ok()??);
+fn check_group(walked: &mut Walked, group: ReadGroup) -> Option<(u64, Vec<WrongRun>)> {
+    let seed = walked.seed;
     let mut wrong_runs = Vec::new();
     for (entry, position) in group.entries.iter().zip(group.positions) {
         let Change::Append { base_offset, run_bytes, run_crc, .. } = entry.change else { continue };

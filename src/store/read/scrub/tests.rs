@@ -8,7 +8,7 @@ use crate::read::damage_tests::{RUN_BYTES, RUNS, filled, open, place_of, remove}
 use crate::{StoreAdmin, Write};
 
 /// Returns the suspects in order, and the bytes that were read. Calls `between` after each step.
-fn pass_with(store: &DiskStore, mut between: impl FnMut()) -> (Vec<(LocalId, i64)>, u64) {
+fn pass_with(store: &DiskStore, mut between: impl FnMut(&ScrubStep)) -> (Vec<(LocalId, i64)>, u64) {
     let (mut cursor, mut suspects, mut read_bytes) = (Some(ScrubCursor::START), Vec::new(), 0);
     for _ in 0..1000 {
         let Some(from) = cursor else { break };
@@ -17,7 +17,7 @@ fn pass_with(store: &DiskStore, mut between: impl FnMut()) -> (Vec<(LocalId, i64
         suspects.extend(step.suspects.iter().map(|suspect| (suspect.local_id, suspect.run.base_offset)));
         read_bytes += step.read_bytes;
         cursor = step.next;
-        between();
+        between(&step);
     }
 
     assert_eq!(cursor, None, "the pass does not end");
@@ -27,7 +27,14 @@ fn pass_with(store: &DiskStore, mut between: impl FnMut()) -> (Vec<(LocalId, i64
 }
 
 pub(crate) fn suspects(store: &DiskStore) -> Vec<(LocalId, i64)> {
-    pass_with(store, || ()).0
+    pass_with(store, |_| ()).0
+}
+
+/// Their positions.
+fn broken_groups(store: &DiskStore) -> Vec<u64> {
+    let mut positions = Vec::new();
+    pass_with(store, |step| positions.extend(step.broken_group.as_ref().map(|(_, position)| *position)));
+    positions
 }
 
 /// The runs that `ottla store check` finds.
@@ -45,7 +52,7 @@ fn a_pass_reads_intact_files_once() {
     let folder = tempfile::tempdir().expect("a folder");
     let (store, _) = filled(folder.path());
 
-    let (suspects, read_bytes) = pass_with(&store, || ());
+    let (suspects, read_bytes) = pass_with(&store, |_| ());
     let all_bytes = RUNS as u64 * RUN_BYTES as u64;
     assert_eq!(suspects, []);
     assert!((all_bytes..all_bytes * 11 / 10).contains(&read_bytes), "{read_bytes}");
@@ -79,11 +86,19 @@ fn deleted_and_replaced_runs_are_no_suspects() {
 }
 
 #[test]
-fn runs_behind_a_broken_group_header_are_checked() {
+fn a_broken_group_header_is_reported_and_the_runs_behind_it_are_checked() {
     let folder = tempfile::tempdir().expect("a folder");
     let (store, id) = filled(folder.path());
+    assert!(broken_groups(&store).is_empty());
+    // The index learns at a checkpoint where the groups of a full file end.
+    block_on(store.close()).expect("close");
+    drop(store);
+    let store = open(folder.path());
+
     let (file, run) = file_of(&store, id, 2);
-    file.write_all_at(b"wrong", run.position - run.position % 4096).expect("write");
+    let position = run.position - run.position % 4096;
+    file.write_all_at(b"wrong", position).expect("write");
+    assert_eq!(broken_groups(&store), [position]);
     assert_eq!(suspects(&store), []);
 
     let (file, run) = file_of(&store, id, 4);
@@ -101,6 +116,7 @@ fn a_file_that_has_lost_its_end_or_is_missing_is_found() {
         drop(store);
         let store = open(folder.path());
         assert_eq!(suspects(&store), []);
+        assert!(broken_groups(&store).is_empty());
 
         // At the border of a group, where a shorter file could end too.
         let file = File::options().write(true).open(&path).expect("a file");
@@ -142,7 +158,7 @@ fn a_pass_ends_although_files_come_faster_than_it_reads() {
     file.write_all_at(b"wrong", run.position).expect("write");
 
     let mut offsets = RUNS..;
-    let add_two_files = || {
+    let add_two_files = |_: &ScrubStep| {
         for offset in offsets.by_ref().take(20) {
             write(&store, Write::Append(append_of(id, offset, 1, RUN_BYTES))).expect("append");
         }
