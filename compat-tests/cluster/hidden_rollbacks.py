@@ -93,3 +93,19 @@ def test_a_group_skips_nothing_if_a_failed_disk_has_also_lost_its_end() -> None:
         cluster.restart(holder)
         write(first, TOPIC, "new", 20)
         assert committed(first, "ahead") == 5
+
+
+def test_a_repair_alone_moves_no_group_that_is_ahead_on_purpose() -> None:
+    with Cluster(voters=1, outside=1, settings=SETTINGS) as cluster:
+        first, holder = cluster.nodes.values()
+        prepare(cluster, "2")
+        create(first, "other", "2:1")
+        for name in ("rotten", "intact"):
+            write(first, "other", name, 1)
+        commit(first, ahead=10)
+
+        assert holder.stop() == 0
+        repair_other_topic(holder)
+        cluster.restart(holder)
+        write(first, TOPIC, "new", 20)
+        assert committed(first, "ahead") == 10

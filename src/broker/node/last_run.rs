@@ -18,7 +18,8 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::{generation, overrules};
-use crate::cluster::decide::losses::{ANY_REGISTRATION, FoundDirectory};
+use crate::api::Broker;
+use crate::cluster::decide::losses::{self, ANY_REGISTRATION, FoundDirectory};
 use crate::cluster::decide::rewinds::UNKNOWN_REGISTRATION;
 use crate::config::BrokerConfig;
 use crate::config::directory_history::Mark;
@@ -97,6 +98,15 @@ pub(super) fn untold(notes: &DirectoryNotes) -> Vec<FoundDirectory> {
     let told_id = id_of(notes.path()).ok().filter(|_| !notes.has(REPAIRED));
     let ids = meta_properties::all_ids(notes.path()).into_iter().filter(|id| Some(*id) != told_id);
     ids.map(|id| FoundDirectory { id, whole_since: noted_since(notes) }).collect()
+}
+
+/// Whether a log directory may lack its newest records, whatever the cause. A repair alone does not count.
+pub(super) fn may_lack_end(broker: &Broker, log_dirs: &[&DirectoryNotes]) -> bool {
+    let as_noted = |notes: &&DirectoryNotes| {
+        Some(FoundDirectory { id: id_of(notes.path()).ok()?, whole_since: noted_since(notes) })
+    };
+    let found: Vec<FoundDirectory> = log_dirs.iter().filter_map(as_noted).collect();
+    losses::compare(&broker.cluster.image(), broker.id, broker.cluster.incarnation_id(), &found).records
 }
 
 fn id_of(directory: &Path) -> Result<Uuid, MetaError> {

@@ -422,7 +422,9 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     let hidden = rewinds::find_hidden(broker, &of_log_dirs);
     // Fencing stops transactional producers and some consumers, so a mere kill must not cause it.
     let certain_rewind = rewinds::find(&of_log_dirs, configured_count, false).max(hidden);
-    let rewind = rewinds::find(&of_log_dirs, configured_count, needs_proof).max(hidden);
+    // After a failed write, for example, groups may be ahead of the records that are left.
+    let unexplained = (needs_proof && last_run::may_lack_end(broker, &of_log_dirs)).then_some(Rewind::Unsynced);
+    let rewind = rewinds::find(&of_log_dirs, configured_count, needs_proof).max(hidden).max(unexplained);
     let unfenced = rewinds::unfenced(&notes);
 
     // One that did not open counts as missing, so that other brokers lead its partitions. A backup that nobody has

@@ -245,9 +245,7 @@ impl Voter {
 
             let restored = rewinds::of_restore(image, id);
             lacks.records |= restored.is_some();
-            // Whatever the cause, such as a failed write, groups may be ahead of the records that are left.
-            let unexplained = lacks.records.then_some(Rewind::Unsynced);
-            (lacks, rewind.max(restored).max(unexplained).filter(|_| !is_repeated))
+            (lacks, rewind.max(restored).filter(|_| !is_repeated))
         };
 
         Ok(match self.register(broker, compare).await? {
