@@ -148,8 +148,10 @@ impl Step<'_> {
         while cursor.position < step_end {
             let reading = timer.run();
             let group = walked.group_at(cursor.position);
-            // Without a known end, the groups may just have ended here.
-            let is_broken = walked.has_lost_part || (matches!(group, Ok(None)) && end < u64::MAX);
+            // Without a known end, the groups may just have ended here. A file that was not cut ends with zeros.
+            let ends_early = matches!(group, Ok(None)) && end < u64::MAX;
+            let is_broken =
+                walked.has_lost_part || (ends_early && walked.holds_anything(cursor.position).unwrap_or(true));
             if is_broken && reader.is_alive(file_id) {
                 self.found.broken_group = Some((reader.name_of(file_id), cursor.position));
             }
