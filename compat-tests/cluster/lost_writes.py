@@ -140,6 +140,26 @@ def test_a_repair_keeps_the_records_of_a_partition_that_is_newer_than_the_lost_w
         assert offsets_and_values(node, "new") == [(offset, f"new-{offset}") for offset in range(3)]
 
 
+def test_a_repair_keeps_the_file_of_a_newer_partition_that_a_start_has_created_in_another_directory() -> None:
+    cluster = Cluster(voters=1, log_dirs=2)
+    node = cluster.nodes[1]
+    first, second = log_dirs(node)
+    node.settings["cordoned.log.dirs"] = second
+    with cluster:
+        create(node, "records", "1")
+        write_one_by_one(node, "records-0", "records-lost")
+        create(node, "new", "1")
+        write_one_by_one(node, "new-0")
+        node.kill()
+        change_group(node, b"records-lost", lose)
+
+        del node.settings["cordoned.log.dirs"]
+        cluster.restart(node)
+        node.stop()
+        assert "have later records that the topics lack" in ottla_store("repair", "--yes", first)
+        assert any(b"new-0" in path.read_bytes() for path in saved_files(node))
+
+
 def kill_repair_after_its_cut(data: pathlib.Path) -> None:
     # It hangs at this file, before it appends the later records again.
     trap = data / "history" / "kept-later-writes.tmp"

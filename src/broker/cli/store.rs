@@ -545,7 +545,8 @@ fn keep_later_records(store: &Arc<DiskStore>) -> Result<(), Box<dyn std::error::
     }
 
     directory_history::Mark::KeptLaterWrites.put(path, true)?;
-    let kept = block_on(logs.append_again())??;
+    let is_only_directory = meta_properties::try_siblings(path).is_ok_and(|all| all.len() <= 1);
+    let kept = block_on(logs.append_again(is_only_directory))??;
     println!("{}: kept {} records that were written after the loss.", path.display(), kept.record_count);
     store.end_cut()?;
     Ok(kept.remove_files()?)

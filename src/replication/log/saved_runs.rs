@@ -89,10 +89,13 @@ impl<'a> SavedLogs<'a> {
     }
 
     /// The logs must have their notes of a gap. Goes on where an interrupted repair has stopped.
-    pub async fn append_again(&mut self) -> Result<Kept<'a>, Box<dyn Error>> {
+    ///
+    /// `may_create`: whether the store is its broker's only one. Otherwise a start since the loss may have created a
+    /// missing partition in another one, and would serve that.
+    pub async fn append_again(&mut self, may_create: bool) -> Result<Kept<'a>, Box<dyn Error>> {
         let mut files: BTreeMap<LocalId, Vec<&SavedRuns>> = BTreeMap::new();
         for file in self.files {
-            if let Some(local_id) = self.find_or_create_log(file).await? {
+            if let Some(local_id) = self.find_or_create_log(file, may_create).await? {
                 files.entry(local_id).or_default().push(file);
             }
         }
@@ -107,11 +110,17 @@ impl<'a> SavedLogs<'a> {
         Ok(kept)
     }
 
-    async fn find_or_create_log(&mut self, file: &SavedRuns) -> Result<Option<LocalId>, Box<dyn Error>> {
+    async fn find_or_create_log(
+        &mut self,
+        file: &SavedRuns,
+        may_create: bool,
+    ) -> Result<Option<LocalId>, Box<dyn Error>> {
         let (id, rows) = match &file.partition {
-            AtCut::Shortened { local_id, .. } => return Ok(self.logs.contains_key(local_id).then_some(*local_id)),
-            AtCut::NotCreated { id, rows } => (*id, rows),
-            AtCut::Unusable => return Ok(None),
+            AtCut::Shortened { id, local_id, .. } => {
+                return Ok(self.logs.get(local_id).is_some_and(|log| log.id() == *id).then_some(*local_id));
+            }
+            AtCut::NotCreated { id, rows } if may_create => (*id, rows),
+            AtCut::NotCreated { .. } | AtCut::Unusable => return Ok(None),
         };
         if let Some((local_id, _)) = self.logs.iter().find(|(_, log)| log.id() == id) {
             return Ok(Some(*local_id));

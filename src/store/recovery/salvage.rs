@@ -41,6 +41,7 @@ impl SavedRuns {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AtCut {
     Shortened {
+        id: TopicIdPartition,
         local_id: LocalId,
         end_offset: i64,
     },
@@ -80,7 +81,7 @@ pub(super) struct Salvage<'a> {
 impl<'a> Salvage<'a> {
     pub(super) fn new(log_dir: &'a Path, table: &Table, from_sequence: u64) -> Self {
         let partitions = table.values().into_iter().map(|(local_id, value)| {
-            let at_cut = AtCut::Shortened { local_id, end_offset: value.log_end_offset };
+            let at_cut = AtCut::Shortened { id: value.id, local_id, end_offset: value.log_end_offset };
             (local_id, Partition { id: Some(value.id), at_cut, ..Partition::default() })
         });
         let partitions: BTreeMap<_, _> = partitions.collect();
@@ -326,11 +327,26 @@ mod tests {
         let store = repair();
         let [saved] = store.saved_runs() else { panic!("{:?}", store.saved_runs()) };
         assert_eq!(fs::read(&saved.path).unwrap(), killed.runs(&[2, 3, 4]));
-        assert_eq!(saved.partition, AtCut::Shortened { local_id: killed.local_id, end_offset: 1 });
+        assert!(
+            matches!(saved.partition, AtCut::Shortened { local_id, end_offset: 1, .. } if local_id == killed.local_id)
+        );
 
         store.end_cut().unwrap();
         drop(store);
         assert_eq!(killed.open(true).health(), Health::Writable);
+    }
+
+    #[test]
+    fn a_changed_note_of_a_repair_names_no_files() {
+        let killed = Killed::new();
+        killed.damage(1, header);
+        let repair = || DiskStore::open(StoreOptions { cut_damage: true, ..options(killed.folder.path()) }).unwrap();
+        drop(repair());
+
+        let note = killed.folder.path().join("history/unfinished-cut.json");
+        let changed = fs::read_to_string(&note).unwrap().replace("\"end_offset\":1", "\"end_offset\":3");
+        fs::write(&note, changed).unwrap();
+        assert!(repair().saved_runs().is_empty());
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! The cut removes every sign of the loss. If the repair is killed then, only this note lets the next one go on. Until
 //! then, the store is read-only: new records would take the offsets of the saved ones.
 
+use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -12,9 +13,32 @@ use crate::StoreError;
 use crate::config::directory_history;
 use crate::io::errors::is_loss;
 use crate::io::sync_folder;
+use crate::types::crc::crc32c_append;
 use crate::types::path_ext::PathExt;
 
 const NOTE: &str = "unfinished-cut.json";
+
+#[derive(Serialize, Deserialize)]
+struct Note {
+    files: Vec<SavedRuns>,
+    /// A changed digit would put records into another place.
+    crc: u32,
+}
+
+impl Note {
+    fn of(files: Vec<SavedRuns>) -> io::Result<Self> {
+        let crc = crc32c_append(0, &serde_json::to_vec(&files)?);
+        Ok(Self { files, crc })
+    }
+
+    fn checked_files(self) -> io::Result<Vec<SavedRuns>> {
+        let expected = Self::of(self.files)?;
+        if expected.crc != self.crc {
+            return Err(io::Error::new(ErrorKind::InvalidData, "its checksum is wrong"));
+        }
+        Ok(expected.files)
+    }
+}
 
 fn path_in(log_dir: &Path) -> PathBuf {
     log_dir.join(directory_history::FOLDER).join(NOTE)
@@ -34,7 +58,8 @@ pub(super) fn find(log_dir: &Path) -> Result<Option<StoreError>, StoreError> {
 pub(super) fn read(log_dir: &Path) -> Result<Vec<SavedRuns>, StoreError> {
     let is_damage =
         |why: &io::Error| is_loss(why) || matches!(why.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof);
-    let mut files: Vec<SavedRuns> = match directory_history::read(log_dir, NOTE) {
+    let note = directory_history::read::<Note>(log_dir, NOTE);
+    let mut files = match note.and_then(|note| note.map(Note::checked_files).transpose()) {
         Ok(files) => files.unwrap_or_default(),
         Err(why) if is_damage(&why) => {
             tracing::warn!(error = %error(&why), "the records that an interrupted repair has saved stay in truncated/");
@@ -54,7 +79,7 @@ pub(super) fn write(log_dir: &Path, files: &[SavedRuns]) -> Result<(), StoreErro
     for file in &mut files {
         file.path = file.path.strip_prefix(log_dir).unwrap_or(&file.path).to_owned();
     }
-    directory_history::write(log_dir, NOTE, &files).map_err(|why| error(&why))
+    Note::of(files).and_then(|note| directory_history::write(log_dir, NOTE, &note)).map_err(|why| error(&why))
 }
 
 pub(crate) fn remove(log_dir: &Path) -> Result<(), StoreError> {

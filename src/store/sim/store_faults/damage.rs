@@ -163,7 +163,7 @@ fn only_a_repair_gives_up_a_bad_sector_and_it_saves_the_runs_behind_it() {
         let run_and_padding = &content[block * BLOCK_BYTES + GROUP_HEADER_BYTES + ENTRY_HEADER_BYTES..];
         &run_and_padding[..BATCH_HEADER_BYTES + 300]
     };
-    assert_eq!(saved.partition, crate::AtCut::Shortened { local_id: id, end_offset: 1 });
+    assert!(matches!(saved.partition, crate::AtCut::Shortened { local_id, end_offset: 1, .. } if local_id == id));
     assert_eq!(std::fs::read(&saved.path).expect("the file"), [run_in(4), run_in(5)].concat());
 }
 
