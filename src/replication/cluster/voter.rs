@@ -565,8 +565,10 @@ impl Voter {
                 self.formation.send_replace(Formation::Refused(super::forks::left_behind()));
                 Response::Refused(Refusal::OtherMember { member: *member })
             }
+            // A voter that copies the log anew may have got only the part from before the restore so far.
             Request::InstallSnapshot(chunk)
-                if restored::hides_restore(&self.raft, &chunk.snapshot, lineage.continues(&self.image())) =>
+                if !watch.is_below_floor()
+                    && restored::hides_restore(&self.raft, &chunk.snapshot, lineage.continues(&self.image())) =>
             {
                 self.formation.send_replace(Formation::Refused(restored::MISSED_RESTORE.to_owned()));
                 Response::Refused(Refusal::OtherMember { member: *member })
