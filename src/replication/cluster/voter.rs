@@ -565,7 +565,7 @@ impl Voter {
                 self.formation.send_replace(Formation::Refused(super::forks::left_behind()));
                 Response::Refused(Refusal::OtherMember { member: *member })
             }
-            // A voter that copies the log anew may have got only the part from before the restore so far.
+            // A voter below its floor is still catching up, so its log may end before a restore that it has not missed.
             Request::InstallSnapshot(chunk)
                 if !watch.is_below_floor()
                     && restored::hides_restore(&self.raft, &chunk.snapshot, lineage.continues(&self.image())) =>

@@ -10,11 +10,12 @@ use super::quorum_world::{PATIENCE, Quorum};
 use super::raft::{LeaderId, LogId, MemberId, Vote, WatchReceiver};
 use super::restored::replaces_applied;
 use crate::cluster::decide::forgotten_epochs::is_told_apart;
-use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION};
-use crate::cluster::quorum::storage::MemoryQuorumStore;
+use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION, encode};
+use crate::cluster::quorum::storage::{MemoryQuorumStore, QuorumSlot, QuorumStorage, QuorumWrite};
 use crate::cluster::tests::{create_topics, topic};
 use crate::cluster::*;
 use crate::sim::Random;
+use crate::store::Durability;
 
 /// What `ottla store backup` keeps of a voter.
 struct Saved(Uuid, MemoryQuorumStore);
@@ -323,6 +324,34 @@ async fn a_voter_that_was_left_out_does_not_mix_two_histories() {
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_was_left_out_does_not_lose_its_topics_to_a_snapshot() {
     assert!(return_after_restore(80).await.contains("restored from backups without this node"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_is_still_catching_up_after_a_restore_takes_a_snapshot() {
+    let mut quorum = with_topic(Quorum::new(3, 1)).await;
+    quorum.down(3).await;
+    quorum.make("newer").await;
+    let backups = [1, 2].map(|node| (node, quorum.back_up(node)));
+
+    // As if node 3 had compared its backup with these, and had copied only the beginning of their log.
+    let floor = Backup::read(&backups[0].1.1).unwrap().last;
+    let compared = QuorumWrite::Slot(QuorumSlot::Restored, encode(&floor).unwrap());
+    quorum.directories.lock()[&3].1.write(vec![compared], Durability::Synced).unwrap();
+
+    quorum.restores_without = [3].into();
+    for (node, saved) in &backups {
+        quorum.restore(*node, saved).await;
+    }
+    for node in [1, 2] {
+        quorum.up(node).await;
+    }
+    for number in 0..80 {
+        quorum.make(&format!("new-{number}")).await;
+    }
+    let expected = quorum.topics().await;
+
+    quorum.up(3).await;
+    assert_eq!(quorum.topics().await, expected);
 }
 
 /// Returns why the voter refuses that comes back after so many further changes.
