@@ -47,7 +47,7 @@ use super::quorum::raft::rpc::{Appended, Failure};
 use super::quorum::raft::snapshot::Snapshots;
 use super::quorum::raft::state_machine::StateMachine;
 use super::quorum::raft::transfer::SnapshotReceiver;
-use super::quorum::raft::{MemberId, QuorumTypes, Raft, WatchReceiver, lease};
+use super::quorum::raft::{LogId, MemberId, QuorumTypes, Raft, WatchReceiver, lease};
 use super::quorum::restored;
 use super::quorum::rollback::Rollback;
 use super::quorum::status::QuorumStatus;
@@ -137,6 +137,8 @@ pub struct Voter {
     formation: watch::Sender<Formation>,
     /// Whether this node's last run has ended because it found another quorum of its cluster.
     was_second: bool,
+    /// See [`restored::copies_up_to`].
+    copies_up_to: Option<LogId>,
     elsewhere: Arc<Elsewhere>,
     pub sessions: Arc<Sessions>,
     pub orphans: Arc<Orphans>,
@@ -158,6 +160,7 @@ impl Voter {
         }
         let (member, floor, resumed_at) = (network.member, restored::floor(&*store)?, restored::resumed_at(&*store)?);
         let forgotten_after = restored::forgotten_after(&*store)?;
+        let copies_up_to = restored::copies_up_to(&*store)?;
         network.contacts.unproven.begin(&*store, start.may_be_snapshot)?;
         let (feed, snapshots) = (Arc::new(Feed::default()), Snapshots::new(store.clone()));
         let machine = StateMachine::open(snapshots.clone(), publisher.clone(), feed.clone());
@@ -273,6 +276,7 @@ impl Voter {
             catch_up: CatchUp::default(),
             formation,
             was_second,
+            copies_up_to,
             elsewhere,
             sessions,
             orphans,
@@ -565,9 +569,9 @@ impl Voter {
                 self.formation.send_replace(Formation::Refused(super::forks::left_behind()));
                 Response::Refused(Refusal::OtherMember { member: *member })
             }
-            // A voter below its floor is still catching up, so its log may end before a restore that it has not missed.
+            // A voter that is still copying the log has nothing of its own to lose.
             Request::InstallSnapshot(chunk)
-                if !watch.is_below_floor()
+                if watch.standing().last_log_id >= self.copies_up_to
                     && restored::hides_restore(&self.raft, &chunk.snapshot, lineage.continues(&self.image())) =>
             {
                 self.formation.send_replace(Formation::Refused(restored::MISSED_RESTORE.to_owned()));

@@ -8,9 +8,9 @@ use tokio::time::{sleep, timeout};
 
 use super::quorum_world::{PATIENCE, Quorum};
 use super::raft::{LeaderId, LogId, MemberId, Vote, WatchReceiver};
-use super::restored::replaces_applied;
+use super::restored::{Outcome, conclude, replaces_applied};
 use crate::cluster::decide::forgotten_epochs::is_told_apart;
-use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION, encode};
+use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION};
 use crate::cluster::quorum::storage::{MemoryQuorumStore, QuorumSlot, QuorumStorage, QuorumWrite};
 use crate::cluster::tests::{create_topics, topic};
 use crate::cluster::*;
@@ -326,17 +326,20 @@ async fn a_voter_that_was_left_out_does_not_lose_its_topics_to_a_snapshot() {
     assert!(return_after_restore(80).await.contains("restored from backups without this node"));
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_voter_that_is_still_catching_up_after_a_restore_takes_a_snapshot() {
+/// Node 3 has only the beginning of the log, and these slots of a comparison. It returns after a restore of the others,
+/// which have only a snapshot for it. Also returns their topics.
+async fn return_below_floor(slots: &[QuorumSlot]) -> (Quorum, BTreeSet<String>) {
     let mut quorum = with_topic(Quorum::new(3, 1)).await;
     quorum.down(3).await;
     quorum.make("newer").await;
     let backups = [1, 2].map(|node| (node, quorum.back_up(node)));
 
-    // As if node 3 had compared its backup with these, and had copied only the beginning of their log.
     let floor = Backup::read(&backups[0].1.1).unwrap().last;
-    let compared = QuorumWrite::Slot(QuorumSlot::Restored, encode(&floor).unwrap());
-    quorum.directories.lock()[&3].1.write(vec![compared], Durability::Synced).unwrap();
+    let outcome = Outcome { floor, keeps_log: false, term: 2, membership: None, has_leader: false };
+    let Saved(_, compared) = quorum.back_up(3);
+    conclude(&compared, MemberId::default(), &Backup::read(&compared).unwrap(), outcome).unwrap();
+    let writes = slots.iter().map(|slot| QuorumWrite::Slot(*slot, compared.slot(*slot).unwrap().unwrap())).collect();
+    quorum.directories.lock()[&3].1.write(writes, Durability::Synced).unwrap();
 
     quorum.restores_without = [3].into();
     for (node, saved) in &backups {
@@ -351,7 +354,21 @@ async fn a_voter_that_is_still_catching_up_after_a_restore_takes_a_snapshot() {
     let expected = quorum.topics().await;
 
     quorum.up(3).await;
+    (quorum, expected)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_is_still_catching_up_after_a_restore_takes_a_snapshot() {
+    let (quorum, expected) = return_below_floor(&[QuorumSlot::Restored, QuorumSlot::CopiesUpTo]).await;
     assert_eq!(quorum.topics().await, expected);
+}
+
+/// After a disk snapshot, a voter gets a floor too, but keeps its log.
+#[tokio::test(start_paused = true)]
+async fn a_voter_below_its_floor_does_not_lose_its_own_log_to_a_restore() {
+    let (quorum, _) = return_below_floor(&[QuorumSlot::Restored]).await;
+    let why = timeout(PATIENCE, quorum.node(3).refused()).await.expect("it goes on");
+    assert!(why.contains("restored from backups without this node"), "{why}");
 }
 
 /// Returns why the voter refuses that comes back after so many further changes.

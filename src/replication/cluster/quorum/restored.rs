@@ -58,6 +58,14 @@ pub(crate) fn floor(store: &dyn QuorumStorage) -> Result<Option<LogId>, ClusterE
     }
 }
 
+/// See [`QuorumSlot::CopiesUpTo`].
+pub(crate) fn copies_up_to(store: &dyn QuorumStorage) -> Result<Option<LogId>, ClusterError> {
+    match store.slot(QuorumSlot::CopiesUpTo).map_err(failed)? {
+        Some(bytes) => decode("the end of the log to copy", &bytes).map_err(failed),
+        None => Ok(None),
+    }
+}
+
 /// See [`QuorumSlot::ResumedAt`].
 pub(crate) fn resumed_at(store: &dyn QuorumStorage) -> Result<Option<i64>, ClusterError> {
     let stored = store.slot(QuorumSlot::ResumedAt).map_err(failed)?;
@@ -186,6 +194,8 @@ pub(crate) fn conclude(
         writes.push(QuorumWrite::Slot(QuorumSlot::Vote, encode(&vote).map_err(failed)?));
         writes.push(QuorumWrite::Slot(QuorumSlot::ComparedIn, encode(&term).map_err(failed)?));
     }
+    let copies_up_to = floor.filter(|_| !keeps_log);
+    writes.push(QuorumWrite::Slot(QuorumSlot::CopiesUpTo, encode(&copies_up_to).map_err(failed)?));
     writes.push(QuorumWrite::Slot(QuorumSlot::MissedGrowth, Vec::new()));
     writes.push(QuorumWrite::Slot(QuorumSlot::Restored, encode(&floor).map_err(failed)?));
     store.write(writes, Durability::Synced).map_err(failed)

@@ -82,6 +82,8 @@ pub enum QuorumSlot {
     MissedGrowth = 13,
     /// Since which entry the snapshot's voters are the same. 0.2.0 writes snapshots without it.
     VotersSince = 14,
+    /// The floor of the last comparison, if that has emptied the log. A shorter log has only entries copied since.
+    CopiesUpTo = 15,
 }
 
 /// One change. The changes of a [`QuorumStorage::write`] take effect together, in order.
