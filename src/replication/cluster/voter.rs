@@ -137,7 +137,7 @@ pub struct Voter {
     formation: watch::Sender<Formation>,
     /// Whether this node's last run has ended because it found another quorum of its cluster.
     was_second: bool,
-    /// See [`restored::copies_up_to`].
+    /// If this voter has given up its log for that of the others: the last entry that it must copy from them.
     copies_up_to: Option<LogId>,
     elsewhere: Arc<Elsewhere>,
     pub sessions: Arc<Sessions>,

@@ -326,15 +326,16 @@ async fn a_voter_that_was_left_out_does_not_lose_its_topics_to_a_snapshot() {
     assert!(return_after_restore(80).await.contains("restored from backups without this node"));
 }
 
-/// Node 3 has only the beginning of the log, and these slots of a comparison. It returns after a restore of the others,
-/// which have only a snapshot for it. Also returns their topics.
-async fn return_below_floor(slots: &[QuorumSlot]) -> (Quorum, BTreeSet<String>) {
+/// Node 3 has these slots of a comparison, and the log up to its floor or only a part. It returns after a restore of the
+/// others, which have only a snapshot for it. Also returns their topics.
+async fn return_with_floor(slots: &[QuorumSlot], is_below: bool) -> (Quorum, BTreeSet<String>) {
     let mut quorum = with_topic(Quorum::new(3, 1)).await;
     quorum.down(3).await;
     quorum.make("newer").await;
     let backups = [1, 2].map(|node| (node, quorum.back_up(node)));
 
-    let floor = Backup::read(&backups[0].1.1).unwrap().last;
+    let Saved(_, longest) = quorum.back_up(if is_below { 1 } else { 3 });
+    let floor = Backup::read(&longest).unwrap().last;
     let outcome = Outcome { floor, keeps_log: false, term: 2, membership: None, has_leader: false };
     let Saved(_, compared) = quorum.back_up(3);
     conclude(&compared, MemberId::default(), &Backup::read(&compared).unwrap(), outcome).unwrap();
@@ -359,14 +360,21 @@ async fn return_below_floor(slots: &[QuorumSlot]) -> (Quorum, BTreeSet<String>) 
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_is_still_catching_up_after_a_restore_takes_a_snapshot() {
-    let (quorum, expected) = return_below_floor(&[QuorumSlot::Restored, QuorumSlot::CopiesUpTo]).await;
+    let (quorum, expected) = return_with_floor(&[QuorumSlot::Restored, QuorumSlot::CopiesUpTo], true).await;
     assert_eq!(quorum.topics().await, expected);
 }
 
 /// After a disk snapshot, a voter gets a floor too, but keeps its log.
 #[tokio::test(start_paused = true)]
 async fn a_voter_below_its_floor_does_not_lose_its_own_log_to_a_restore() {
-    let (quorum, _) = return_below_floor(&[QuorumSlot::Restored]).await;
+    let (quorum, _) = return_with_floor(&[QuorumSlot::Restored], true).await;
+    let why = timeout(PATIENCE, quorum.node(3).refused()).await.expect("it goes on");
+    assert!(why.contains("restored from backups without this node"), "{why}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_has_caught_up_after_a_restore_notices_that_it_has_missed_the_next() {
+    let (quorum, _) = return_with_floor(&[QuorumSlot::Restored, QuorumSlot::CopiesUpTo], false).await;
     let why = timeout(PATIENCE, quorum.node(3).refused()).await.expect("it goes on");
     assert!(why.contains("restored from backups without this node"), "{why}");
 }

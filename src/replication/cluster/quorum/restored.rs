@@ -9,6 +9,7 @@
 
 use openraft::raft::AppendEntriesRequest;
 use openraft::{BasicNode, EntryPayload, Membership};
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -52,30 +53,31 @@ pub(crate) fn mark_missed_growth(store: &dyn QuorumStorage) -> Result<(), Cluste
 
 /// The floor of a store that was compared. `None` if it never was restored.
 pub(crate) fn floor(store: &dyn QuorumStorage) -> Result<Option<LogId>, ClusterError> {
-    match store.slot(QuorumSlot::Restored).map_err(failed)? {
-        Some(bytes) => decode("the floor of a restored log", &bytes).map_err(failed),
-        None => Ok(None),
-    }
+    read_slot(store, QuorumSlot::Restored, "the floor of a restored log").map(Option::flatten)
 }
 
 /// See [`QuorumSlot::CopiesUpTo`].
 pub(crate) fn copies_up_to(store: &dyn QuorumStorage) -> Result<Option<LogId>, ClusterError> {
-    match store.slot(QuorumSlot::CopiesUpTo).map_err(failed)? {
-        Some(bytes) => decode("the end of the log to copy", &bytes).map_err(failed),
-        None => Ok(None),
-    }
+    read_slot(store, QuorumSlot::CopiesUpTo, "the end of the log to copy").map(Option::flatten)
 }
 
 /// See [`QuorumSlot::ResumedAt`].
 pub(crate) fn resumed_at(store: &dyn QuorumStorage) -> Result<Option<i64>, ClusterError> {
-    let stored = store.slot(QuorumSlot::ResumedAt).map_err(failed)?;
-    stored.map(|bytes| decode("the offset of a restored log", &bytes).map_err(failed)).transpose()
+    read_slot(store, QuorumSlot::ResumedAt, "the offset of a restored log")
 }
 
 /// See [`QuorumSlot::ForgottenAfter`].
 pub(crate) fn forgotten_after(store: &dyn QuorumStorage) -> Result<Option<i64>, ClusterError> {
-    let stored = store.slot(QuorumSlot::ForgottenAfter).map_err(failed)?;
-    stored.map(|bytes| decode("the offset of a restored log", &bytes).map_err(failed)).transpose()
+    read_slot(store, QuorumSlot::ForgottenAfter, "the offset of a restored log")
+}
+
+fn read_slot<T: DeserializeOwned>(
+    store: &dyn QuorumStorage,
+    slot: QuorumSlot,
+    what: &'static str,
+) -> Result<Option<T>, ClusterError> {
+    let stored = store.slot(slot).map_err(failed)?;
+    stored.map(|bytes| decode(what, &bytes).map_err(failed)).transpose()
 }
 
 /// What a store has, read without Raft.

@@ -82,7 +82,7 @@ pub enum QuorumSlot {
     MissedGrowth = 13,
     /// Since which entry the snapshot's voters are the same. 0.2.0 writes snapshots without it.
     VotersSince = 14,
-    /// The floor of the last comparison, if that has emptied the log. A shorter log has only entries copied since.
+    /// The last entry that a voter from a backup must copy, if it has given up its own log for that of the others.
     CopiesUpTo = 15,
 }
 
