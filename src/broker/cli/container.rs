@@ -229,7 +229,7 @@ pub(super) fn configure(
         eprintln!("ottla: the truststore has no password, so TLS clients need no certificate, as in bitnami/kafka 2");
         settings.set("ssl.client.auth", "none", Origin::Ottla);
     }
-    if let (Some(image), false) = (image, data_folder::is_named(&settings)) {
+    if let (Some(image), false) = (image, data_folder::is_named(&settings)?) {
         data_folder::set_for(image, &mut settings, data_folder::User::NewBroker)?;
     }
     if image == Some(ContainerImage::Bitnami) {

@@ -4,6 +4,7 @@ use super::mounts::Mounts;
 use crate::config::kafka_folder::{HOME, KafkaIdentity, configured, home_of, is_of_kafka};
 use crate::config::{BrokerConfig, ConfigError, ContainerImage, Origin, Settings, meta_properties};
 use rustix::fs::{Access, access};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -19,6 +20,10 @@ const PLACES: [&str; 6] = [
     // For a volume at /var/lib/kafka. The image's own volume hides its folder `data`.
     "/var/lib/kafka/kafka-logs",
 ];
+
+/// What a broker leaves in a folder in which it has run.
+const KAFKAS_TRACES: [&str; 3] = ["recovery-point-offset-checkpoint", "replication-offset-checkpoint", HOME];
+const OTTLAS_TRACES: [&str; 3] = [meta_properties::OWN, meta_properties::LAST_RUN, meta_properties::QUORUM];
 
 /// Where Kafka keeps its data if its properties file names no folder.
 pub(super) const KAFKAS_DEFAULT: &str = "/tmp/kafka-logs";
@@ -37,25 +42,28 @@ pub(super) enum User {
 ///
 /// All images but apache/kafka set `log.dirs` themselves, which hides a variable for `log.dir`. So people use that one for
 /// text logs, or leave a wrong value in it. It counts unless that would leave the records or the volume behind.
-pub(super) fn is_named(settings: &Settings) -> bool {
+pub(super) fn is_named(settings: &Settings) -> Result<bool, ConfigError> {
     let Some(given) = settings.get("log.dir").filter(|_| !settings.contains("log.dirs")) else {
-        return settings.contains("log.dirs");
+        return Ok(settings.contains("log.dirs"));
     };
     let image = settings.container_image();
-    let (Some(image), Some(Origin::Environment(variable))) = (image, settings.origin("log.dir")) else { return true };
+    let (Some(image), Some(Origin::Environment(variable))) = (image, settings.origin("log.dir")) else {
+        return Ok(true);
+    };
 
     let mounts = Mounts::of_this_process();
     let host_name = host_name();
     let usual = in_volume(image, &mounts, &host_name, is_writable);
     // Also under Apache's rules, because cp-kafka in KRaft mode has the same variables.
-    let earlier = used_before(settings, &host_name, User::AnyCommand);
-    if let Some(earlier) = earlier.filter(|earlier| leaves_behind(given, earlier, own_id(settings))) {
+    if let Some(earlier) = used_before(settings, &host_name, User::AnyCommand)?
+        && leaves_behind(given, &earlier, own_id(settings))?
+    {
         let earlier = earlier.display();
         eprintln!("ottla: {variable} is ignored, because {earlier} has records. Set log.dirs to use {given}");
-        return false;
+        return Ok(false);
     }
 
-    let is_hidden = image != ContainerImage::Apache && is_hidden_by(given, &usual, &mounts);
+    let is_hidden = image != ContainerImage::Apache && is_hidden_by(given, &usual, &mounts)?;
     if is_hidden {
         eprintln!("ottla: {variable} is ignored, as in the {} image. Set log.dirs to use {given}", image.name());
     } else if mounts.keeps(&usual) && !given.split(',').any(|folder| mounts.keeps(folder.trim())) {
@@ -64,22 +72,22 @@ pub(super) fn is_named(settings: &Settings) -> bool {
             usual.display()
         );
     }
-    !is_hidden
+    Ok(!is_hidden)
 }
 
 /// Whether the broker would start empty in the folders that `log.dir` gives, although `earlier` has its records.
-pub(super) fn leaves_behind(given: &str, earlier: &Path, own_id: Option<i32>) -> bool {
-    let is_unused = given.split(',').all(|folder| any_last_use(Path::new(folder.trim())).is_none());
-    is_unused && has_id(earlier, own_id) != Some(false)
+pub(super) fn leaves_behind(given: &str, earlier: &Path, own_id: Option<i32>) -> Result<bool, ConfigError> {
+    let is_used = is_any_used(given.split(',').map(|folder| Path::new(folder.trim())))?;
+    Ok(!is_used && has_id(earlier, own_id) != Some(false))
 }
 
 /// Whether the image's usual folder is a better place for the records than those that `log.dir` gives.
-fn is_hidden_by(given: &str, usual: &Path, mounts: &Mounts) -> bool {
+fn is_hidden_by(given: &str, usual: &Path, mounts: &Mounts) -> Result<bool, ConfigError> {
     let folders = || given.split(',').map(|folder| Path::new(folder.trim()));
-    if folders().any(|folder| folder == usual || any_last_use(folder).is_some()) {
-        return false;
+    if folders().any(|folder| folder == usual) || is_any_used(folders())? {
+        return Ok(false);
     }
-    any_last_use(usual).is_some() || (mounts.keeps(usual) && !folders().any(|folder| mounts.keeps(folder)))
+    Ok(is_used(usual)? || (mounts.keeps(usual) && !folders().any(|folder| mounts.keeps(folder))))
 }
 
 fn host_name() -> String {
@@ -93,7 +101,7 @@ pub(super) fn set_for(image: ContainerImage, settings: &mut Settings, user: User
     let usual = in_volume(image, &mounts, &host_name, is_writable);
 
     // An earlier start may have guessed another image, and a new container has a new host name.
-    let folder = if any_last_use(&usual).is_some() { None } else { used_before(settings, &host_name, user) };
+    let folder = if is_used(&usual)? { None } else { used_before(settings, &host_name, user)? };
     if let Some(folder) = &folder {
         let path = folder.display();
         eprintln!("ottla: using {path}, the folder that was used last. Set log.dirs to it before you go back to Kafka");
@@ -106,11 +114,12 @@ pub(super) fn set_for(image: ContainerImage, settings: &mut Settings, user: User
     }
 
     let folder = folder.unwrap_or(usual);
+    // A broker that has records must go on serving them.
+    let starts_empty = user == User::NewBroker && !is_used(&folder)?;
     let unused = places_for(&mounts, &host_name).find(|place| mounts.keeps(place) && !is_writable(place));
     if let Some(place) = unused.filter(|_| !mounts.keeps(&folder)) {
-        let hint = meta_properties::hint(&std::io::ErrorKind::PermissionDenied.into());
-        // A broker that has records outside the volume must go on serving them.
-        if user == User::NewBroker && any_last_use(&folder).is_none() {
+        let hint = meta_properties::hint(&ErrorKind::PermissionDenied.into());
+        if starts_empty {
             return Err(ConfigError::Relation(format!(
                 "cannot write {}, which is in your volume{hint}. To keep the records outside that volume, set log.dirs={}",
                 place.display(),
@@ -119,8 +128,27 @@ pub(super) fn set_for(image: ContainerImage, settings: &mut Settings, user: User
         }
         eprintln!("ottla: cannot write {}, so the records are outside that volume{hint}", place.display());
     }
+    if starts_empty {
+        places_for(&mounts, &host_name).filter(|place| mounts.keeps(place)).try_for_each(|place| check_open(&place))?;
+    }
     settings.set("log.dirs", folder.to_string_lossy(), Origin::ContainerImage(image));
     Ok(())
+}
+
+/// A volume that this user may not enter can have the records.
+fn check_open(place: &Path) -> Result<(), ConfigError> {
+    match place.join(meta_properties::FILE).metadata() {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Err(cannot_see(place, &error)),
+        _ => Ok(()),
+    }
+}
+
+fn cannot_see(folder: &Path, error: &io::Error) -> ConfigError {
+    ConfigError::Relation(format!(
+        "cannot see whether {} has this broker's records: {error}{}. If they are elsewhere, name that folder in log.dirs",
+        folder.display(),
+        meta_properties::hint(error)
+    ))
 }
 
 /// Warns of folders whose records will not last, before a broker starts.
@@ -141,7 +169,7 @@ pub(super) fn check_lasts(config: &BrokerConfig) -> Result<(), ConfigError> {
 }
 
 fn mount_warnings(folders: &[&Path], mounts: &Mounts) -> Result<Vec<String>, ConfigError> {
-    let is_new = folders.iter().all(|folder| any_last_use(folder).is_none());
+    let is_new = matches!(is_any_used(folders.iter().copied()), Ok(false));
     let mut warnings = Vec::new();
     for folder in folders {
         let path = folder.display();
@@ -172,7 +200,7 @@ fn mount_warnings(folders: &[&Path], mounts: &Mounts) -> Result<Vec<String>, Con
 /// No refusal: the records may be left from another broker, and test scripts must go on working.
 pub(super) fn default_warning(settings: &Settings, kafkas: &Path) -> Option<String> {
     let folder = settings.get("log.dirs").filter(|_| matches!(settings.origin("log.dirs"), Some(Origin::Ottla)))?;
-    let is_left_behind = any_last_use(Path::new(folder)).is_none() && is_of_kafka(kafkas);
+    let is_left_behind = matches!(is_used(Path::new(folder)), Ok(false)) && is_of_kafka(kafkas);
     let kafkas = kafkas.display();
     is_left_behind.then(|| {
         format!(
@@ -186,26 +214,45 @@ fn is_writable(folder: &Path) -> bool {
     folder.ancestors().find(|path| path.exists()).is_some_and(|path| access(path, Access::WRITE_OK).is_ok())
 }
 
-fn existing_places() -> impl Iterator<Item = PathBuf> {
-    let by_host = std::fs::read_dir("/kafka").into_iter().flatten().flatten();
-    let by_host = by_host.filter(|entry| entry.file_name().to_string_lossy().starts_with("kafka-logs"));
-    by_host.map(|entry| entry.path()).chain(PLACES.map(PathBuf::from))
+fn existing_places() -> Result<impl Iterator<Item = PathBuf>, ConfigError> {
+    let root = Path::new("/kafka");
+    let entries: Option<Vec<_>> = if_visible(root, std::fs::read_dir(root).and_then(Iterator::collect))?;
+    let by_host =
+        entries.into_iter().flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with("kafka-logs"));
+    Ok(by_host.map(|entry| entry.path()).chain(PLACES.map(PathBuf::from)))
+}
+
+/// `None` if there is nothing that this user could have written. A failed disk must not pass for that.
+fn if_visible<T>(folder: &Path, found: io::Result<T>) -> Result<Option<T>, ConfigError> {
+    let is_absent = |kind| matches!(kind, ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied);
+    match found {
+        Ok(found) => Ok(Some(found)),
+        Err(error) if is_absent(error.kind()) => Ok(None),
+        Err(error) => Err(cannot_see(folder, &error)),
+    }
 }
 
 /// The folder that one of Kafka's images has used last.
-pub(super) fn left_by_kafka() -> Option<PathBuf> {
-    existing_places().filter_map(|folder| Some((last_use(&folder)?, folder))).max().map(|(_, folder)| folder)
+pub(super) fn left_by_kafka() -> Result<Option<PathBuf>, ConfigError> {
+    used_last(existing_places()?, &KAFKAS_TRACES)
+}
+
+fn used_last(folders: impl Iterator<Item = PathBuf>, traces: &[&str]) -> Result<Option<PathBuf>, ConfigError> {
+    let mut newest = None;
+    for folder in folders {
+        newest = newest.max(last_use(&folder, traces)?.map(|time| (time, folder)));
+    }
+    Ok(newest.map(|(_, folder)| folder))
 }
 
 /// The folder that this broker has used last, as Kafka or as Ottla.
-fn used_before(settings: &Settings, host_name: &str, user: User) -> Option<PathBuf> {
+fn used_before(settings: &Settings, host_name: &str, user: User) -> Result<Option<PathBuf>, ConfigError> {
     // Several brokers can share wurstmeister's volume.
     let is_of_other_broker = |folder: &PathBuf| {
         let is_of_other_host = folder.starts_with("/kafka") && *folder != of_host(host_name);
         is_of_other_host && is_taken(folder, own_id(settings), user)
     };
-    let own = existing_places().filter(|folder| !is_of_other_broker(folder));
-    own.filter_map(|folder| Some((any_last_use(&folder)?, folder))).max().map(|(_, folder)| folder)
+    used_last(existing_places()?.filter(|folder| !is_of_other_broker(folder)), &all_traces())
 }
 
 /// Whether the folder is another broker's.
@@ -228,17 +275,26 @@ fn has_id(folder: &Path, id: Option<i32>) -> Option<bool> {
     Some(id? == KafkaIdentity::read(folder).ok()?.node_id)
 }
 
-/// `None` if neither Kafka nor Ottla has run in the folder.
-fn any_last_use(folder: &Path) -> Option<SystemTime> {
-    let traces = [meta_properties::OWN, meta_properties::LAST_RUN, meta_properties::QUORUM];
-    let by_ottla = traces.iter().filter_map(|name| folder.join(name).metadata().ok()?.modified().ok());
-    by_ottla.chain(last_use(folder)).max()
+fn all_traces() -> Vec<&'static str> {
+    [KAFKAS_TRACES, OTTLAS_TRACES].concat()
 }
 
-/// `None` if Kafka has never run in the folder.
-fn last_use(folder: &Path) -> Option<SystemTime> {
-    let traces = ["recovery-point-offset-checkpoint", "replication-offset-checkpoint", HOME];
-    traces.iter().filter_map(|name| folder.join(name).metadata().ok()?.modified().ok()).max()
+/// Whether Kafka or Ottla has run in the folder.
+fn is_used(folder: &Path) -> Result<bool, ConfigError> {
+    Ok(last_use(folder, &all_traces())?.is_some())
+}
+
+fn is_any_used<'a>(mut folders: impl Iterator<Item = &'a Path>) -> Result<bool, ConfigError> {
+    folders.try_fold(false, |found, folder| Ok(found || is_used(folder)?))
+}
+
+/// `None` if the folder has none of these files.
+fn last_use(folder: &Path, traces: &[&str]) -> Result<Option<SystemTime>, ConfigError> {
+    let mut newest = None;
+    for name in traces {
+        newest = newest.max(if_visible(folder, folder.join(name).metadata().and_then(|file| file.modified()))?);
+    }
+    Ok(newest)
 }
 
 fn of_host(host_name: &str) -> PathBuf {
@@ -308,7 +364,7 @@ mod tests {
     fn a_variable_for_log_dir_leaves_no_records_and_no_volume_behind() {
         let root = tempfile::tempdir().unwrap();
         let [given, usual] = ["given", "usual"].map(|name| root.path().join(name).to_str().unwrap().to_owned());
-        let is_hidden = |volumes: &[&str]| is_hidden_by(&given, Path::new(&usual), &Mounts::with(volumes));
+        let is_hidden = |volumes: &[&str]| is_hidden_by(&given, Path::new(&usual), &Mounts::with(volumes)).unwrap();
         let fill = |folder: &str| std::fs::create_dir_all(Path::new(folder).join(meta_properties::QUORUM)).unwrap();
 
         assert_eq!([is_hidden(&[]), is_hidden(&[&given, &usual]), is_hidden(&[&usual])], [false, false, true]);
@@ -356,11 +412,24 @@ mod tests {
         let earlier = folder_of_node(1);
         let used = folder_of_node(1);
         let unused = used.path().join("logs");
-        let gives_way = |given: &Path, id| leaves_behind(given.to_str().unwrap(), earlier.path(), id);
+        let gives_way = |given: &Path, id| leaves_behind(given.to_str().unwrap(), earlier.path(), id).unwrap();
 
         assert!(gives_way(&unused, None) && gives_way(&unused, Some(1)));
         assert!(!gives_way(&unused, Some(2)));
         assert!(!gives_way(used.path(), Some(1)));
+    }
+
+    #[test]
+    fn a_folder_that_does_not_answer_is_not_taken_for_unused() {
+        let older = folder_of_node(1);
+        // Each call in a link to itself fails, also for root.
+        let failed = older.path().join("failed");
+        std::os::unix::fs::symlink(&failed, &failed).unwrap();
+
+        let refusal = used_last([older.path().to_owned(), failed.clone()].into_iter(), &all_traces()).unwrap_err();
+        assert!(refusal.to_string().contains(&format!("cannot see whether {} has", failed.display())), "{refusal}");
+        assert!(leaves_behind(failed.to_str().unwrap(), older.path(), None).is_err());
+        assert!(is_hidden_by("/no/such/folder", &failed, &Mounts::with(&[])).is_err());
     }
 
     #[test]

@@ -376,7 +376,7 @@ fn settings_of(
     for given in overrides {
         settings.apply_override(given)?;
     }
-    if !data_folder::is_named(&settings) {
+    if !data_folder::is_named(&settings)? {
         match (settings.container_image(), data_folder) {
             (Some(image), _) => data_folder::set_for(image, &mut settings, data_folder::User::AnyCommand)?,
             (None, Some(folder)) => settings.set("log.dirs", folder.to_string_lossy(), Origin::Ottla),

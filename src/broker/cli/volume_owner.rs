@@ -95,7 +95,9 @@ fn folders() -> Vec<PathBuf> {
     let of_log_dir = values_of(&LOG_DIR_VARIABLES);
     if lists.is_empty() {
         let own_id = values_of(&ID_VARIABLES).iter().filter_map(|id| id.trim().parse().ok()).find(|id| *id >= 0);
-        folders.extend(data_folder::left_by_kafka().filter(|earlier| stays_in_use(earlier, &of_log_dir, own_id)));
+        // The start looks again, and reports a folder that does not answer.
+        let earlier = data_folder::left_by_kafka().unwrap_or_default();
+        folders.extend(earlier.filter(|earlier| stays_in_use(earlier, &of_log_dir, own_id)));
     }
     lists.extend(of_log_dir);
     folders.extend(lists.iter().flat_map(|list| list.split(',')).map(|folder| PathBuf::from(folder.trim())));
@@ -108,7 +110,7 @@ fn values_of(variables: &[&str]) -> Vec<String> {
 
 /// Whether the broker takes Kafka's earlier folder, whatever the variables for `log.dir` say.
 fn stays_in_use(earlier: &Path, of_log_dir: &[String], own_id: Option<i32>) -> bool {
-    of_log_dir.iter().all(|given| data_folder::leaves_behind(given, earlier, own_id))
+    of_log_dir.iter().all(|given| matches!(data_folder::leaves_behind(given, earlier, own_id), Ok(true)))
 }
 
 /// The user as whom a broker has run in the folder, if this process cannot write that user's files.
