@@ -211,7 +211,7 @@ def test_a_cancelled_replica_stays_while_the_only_other_one_is_damaged() -> None
         assert read(leader, "records", "before") == RECORDS
 
 
-def test_a_former_replica_that_was_away_stays_until_the_damaged_leader_is_repaired() -> None:
+def test_a_former_replica_that_was_away_stays_while_the_leader_is_damaged_and_after_its_repair() -> None:
     with Cluster(voters=1, outside=1, settings={"ottla.stray.delete.delay.ms": 1000}) as cluster:
         leader, away = cluster.nodes.values()
         create(leader, "records", "1:2")
@@ -228,7 +228,11 @@ def test_a_former_replica_that_was_away_stays_until_the_damaged_leader_is_repair
         assert leader.stop() == 0
         store(leader, "repair", "--yes")
         cluster.restart(leader)
-        eventually("it goes", lambda: "the leader has read its own copy" in away.log)
+        eventually("it still stays", lambda: "a repair has given up records" in away.log)
+
+        reassign(leader, "--execute", [1, 2])
+        eventually("the record is back", lambda: "that a repair had given up" in leader.log)
+        assert read(leader, "records", "before") == RECORDS
 
 
 def test_the_log_start_of_a_lost_history_deletes_no_new_records() -> None:

@@ -48,6 +48,7 @@ tags! {
     GapCauses = 20_075,
     MarkLoss = 20_076,
     GroupOffsets = 20_077,
+    Holes = 20_078,
     DescribeNodes = 20_080,
     MayRestart = 20_081,
     ChangeNodes = 20_082,

@@ -62,6 +62,8 @@ pub struct Patch {
     pub source_committed_end: i64,
     /// The transactions that have no marker there, as [`Self::open_transactions`] has them.
     pub open_at_source: Vec<(i64, i64)>,
+    /// The source has given up batches at these offsets. So compaction may not be the reason why it lacks one.
+    pub source_holes: Range<i64>,
     /// Whether it adds only markers and tombstones.
     pub takes_only_deletions: bool,
     /// The same below this offset, except where bytes are damaged. Elsewhere compaction has removed the missing values.
@@ -166,6 +168,7 @@ impl PartitionLog {
             is_source_partial: false,
             source_committed_end: 0,
             open_at_source: Vec::new(),
+            source_holes: 0..0,
             takes_only_deletions: false,
             keeps_gaps_below: 0,
             may_hide_epochs_below: None,

@@ -11,7 +11,7 @@ use crate::client::calls::{self, Call, CallError};
 use crate::cluster::ApiError;
 use crate::log::LogError;
 use crate::types::blocking::may_block;
-use crate::types::{LeaderEpoch, TopicIdPartition};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 /// The other partitions of the same leader wait meanwhile.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
@@ -25,9 +25,21 @@ pub(super) async fn ask<C: Call>(
     partition: &Partition,
     call: &C,
 ) -> Result<Option<C::Answer>, LogError> {
+    ask_replica(leaders, partition.leadership().leader, call).await.map_err(|why| {
+        warn!(topic = %partition.topic(), partition = partition.id().partition, why, question = ?C::TAG, "a follower gets no answer from its leader; trying again");
+        LogError::Truncating(partition.id())
+    })
+}
+
+/// As [`ask`], for any broker. The error says why there is no answer.
+pub(super) async fn ask_replica<C: Call>(
+    leaders: &dyn Leaders,
+    broker: BrokerId,
+    call: &C,
+) -> Result<Option<C::Answer>, String> {
     let answer = async {
         let request = calls::request(call).map_err(|error| error.to_string())?;
-        let response = leaders.call(partition.leadership().leader, request).await.map_err(|error| error.to_string())?;
+        let response = leaders.call(broker, request).await.map_err(|error| error.to_string())?;
         match calls::answer::<C>(response) {
             Ok(answer) => Ok(Some(answer)),
             Err(CallError::Unknown) => Ok(None),
@@ -35,11 +47,7 @@ pub(super) async fn ask<C: Call>(
         }
     };
 
-    let answer = timeout(ANSWER_WITHIN, answer).await.unwrap_or_else(|elapsed| Err(elapsed.to_string()));
-    answer.map_err(|why| {
-        warn!(topic = %partition.topic(), partition = partition.id().partition, why, question = ?C::TAG, "a follower gets no answer from its leader; trying again");
-        LogError::Truncating(partition.id())
-    })
+    timeout(ANSWER_WITHIN, answer).await.unwrap_or_else(|elapsed| Err(elapsed.to_string()))
 }
 
 /// The leader's side. `read` may block.

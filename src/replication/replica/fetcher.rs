@@ -624,9 +624,7 @@ impl Followed {
         let is_taken = data.error_code == 0 && !self.has_gap && self.check == Check::Passed;
         // The leader may have compacted further since its last answer.
         let explained_end = self.gap_causes.as_ref().map(|causes| causes.holes_from);
-        is_taken
-            && gap_causes::end_of_gaps(records, self.asked_from) > explained_end
-            && !self.partition.config().cleanup_compact
+        is_taken && gap_causes::end_of_gaps(records, self.asked_from) > explained_end
     }
 
     fn append(&self, records: &Bytes, replicator: &Replicator) -> Result<OffsetWait, ReplicaError> {

@@ -1,11 +1,11 @@
-//! Before a follower copies a gap in a topic that is not compacted, it asks its leader where that comes from. Records
-//! may have been compacted away earlier, or a repair may have given them up. The metadata cannot tell: it may be from a
-//! backup, or the compaction has ended under 0.2.0.
+//! Before a follower copies a gap, it asks its leader where that comes from. Records may have been compacted away, or a
+//! repair may have given them up. The metadata cannot tell: it may be from a backup, or the compaction has ended under 0.2.0.
 
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
 use super::leaders::Leaders;
+use super::partition::GivenUp;
 use super::{Partition, ReplicaManager, ask_leader};
 use crate::client::calls::{AnsweredBy, Call, Needs, Tag};
 use crate::cluster::ApiError;
@@ -29,6 +29,8 @@ pub struct GapCauses {
     pub holes_from: i64,
     /// `None` if the leader does not know the leader epochs within its holes.
     pub epochs_in_holes: Option<EpochStarts>,
+    /// The holes of a topic that is or was compacted. They may lie among the gaps of compaction.
+    pub compacted_holes: Option<GivenUp>,
 }
 
 /// Where leader epochs begin among some offsets.
@@ -39,7 +41,8 @@ pub struct EpochStarts {
 }
 
 impl GapCauses {
-    pub const UNKNOWN: Self = Self { purged_end: 0, holes_from: i64::MAX, epochs_in_holes: None };
+    pub const UNKNOWN: Self =
+        Self { purged_end: 0, holes_from: i64::MAX, epochs_in_holes: None, compacted_holes: None };
 
     /// A follower learns of an epoch from its first batch, so it misses one that begins in a gap. A repair leaves an empty
     /// batch there, but one of 0.2.0 does not.

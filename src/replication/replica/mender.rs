@@ -26,11 +26,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
-use tracing::{error, info, warn};
+use tracing::{debug, error, info, warn};
 
 use self::lagging::Undecided;
 use self::transaction_list::{aborted_in, open_in};
-use super::partition::{Damage, LeaderLog, Location, Outcome, Partition, ReplicaError};
+use super::ask_leader::ask_replica;
+use super::holes::AskHoles;
+use super::partition::{Damage, GivenUp, LeaderLog, Location, Outcome, Partition, ReplicaError};
 use super::replicator::Replicator;
 use super::rows;
 use crate::cluster::PartitionState;
@@ -207,6 +209,8 @@ struct Attempt<'a> {
     needed_for_deletions: Vec<BrokerId>,
     /// The replicas that lack the markers for some records of the current patch.
     lagging: BTreeSet<BrokerId>,
+    /// What the replicas with whole answers have given up. Each question takes a connection of its own.
+    known_holes: BTreeMap<BrokerId, Option<GivenUp>>,
 }
 
 impl<'a> Attempt<'a> {
@@ -237,6 +241,7 @@ impl<'a> Attempt<'a> {
             is_outdated: BTreeMap::new(),
             needed_for_deletions: Vec::new(),
             lagging: BTreeSet::new(),
+            known_holes: BTreeMap::new(),
         })
     }
 
@@ -510,13 +515,13 @@ impl<'a> Attempt<'a> {
         };
 
         if outcome == Outcome::Done {
-            if !self.is_compacted {
-                self.give_up(patch, &answers).await?;
+            let is_lost = !(is_complete || self.is_confirmed(patch));
+            if !self.give_up(patch, &answers, is_lost).await? {
+                return Ok(if is_damaged { Outcome::Awaited } else { Outcome::Hole });
             }
             let log = self.partition.log();
             // In the compacted part, offsets without records are normal.
             let dirty_from = log.clean_end()?.max(log.purged_end()?).max(patch.offsets.start);
-            let is_lost = !(is_complete || self.is_confirmed(patch));
             if is_lost || patch.first_missing(dirty_from).is_some() {
                 self.note_loss(patch.offsets.end).await?;
             }
@@ -772,6 +777,12 @@ impl<'a> Attempt<'a> {
         let change = Replacement { local_id: place.local_id, replaced: Vec::new(), runs: Vec::new(), state };
         place.store.replace(change).await?;
         Ok(())
+    }
+
+    /// The outer `None` if the replica does not answer. An older version knows of no holes.
+    async fn holes_of(&self, source: BrokerId) -> Option<Option<GivenUp>> {
+        let answer = ask_replica(&*self.replicator.leaders, source, &AskHoles { id: self.partition.id() }).await;
+        answer.inspect_err(|why| debug!(source, why, "cannot ask a replica about its holes")).ok().map(Option::flatten)
     }
 
     /// `None` if the replica does not answer.

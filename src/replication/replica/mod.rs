@@ -18,6 +18,7 @@ pub mod followers;
 pub mod gap_causes;
 mod gathered;
 pub(crate) mod handover;
+pub mod holes;
 mod in_sync;
 pub mod leaders;
 mod leaving;

@@ -55,11 +55,12 @@ pub(crate) struct SavedTail<'a> {
 }
 
 /// Saves the records that following this leader removes. If that fails, replication goes on, unless
-/// they must stay and the disk has no room for them.
+/// they must stay and the disk has no room for them. `fills_holes`: they may be the ones that the leader has given up.
 pub(super) async fn save<'a>(
     partition: &'a Partition,
     leader: &LeaderLog,
     mut cut: i64,
+    fills_holes: bool,
 ) -> Result<SavedTail<'a>, LogError> {
     let log = partition.log();
     // Whoever has raised the leader's log start never saw the lost records, and nothing shows where they begin.
@@ -76,7 +77,7 @@ pub(super) async fn save<'a>(
 
     // A leader that may lack committed records proves nothing about those above this replica's high watermark.
     let was_committed = cut.max(log.start_offset()) < partition.high_watermark() || partition.was_rewound_after(epoch);
-    save_from(partition, cut, was_committed, is_copied_anew).await
+    save_from(partition, cut, was_committed || fills_holes, is_copied_anew && !fills_holes).await
 }
 
 /// As [`save`], if any of the records may have been acknowledged, such as those that the leader's machine has forgotten.

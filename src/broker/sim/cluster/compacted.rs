@@ -5,6 +5,7 @@
 //! `COMPACTED_SEEDS` sets the number of histories, `CLUSTER_FIRST_SEED` the first one, and `CLUSTER_SEED` repeats one.
 
 mod deleted_keys;
+mod given_up;
 mod outdated;
 mod table;
 pub(super) mod unclean;

@@ -26,7 +26,7 @@ use crate::replica::leaders::{LeaderConnection, LeaderError, LeaderFuture, Leade
 use crate::replica::mender::{MENDER_ID, REPORTS_LOST_OBJECT};
 use crate::replica::partition::lost_commits;
 use crate::replica::partition::{Location, ReplicaError};
-use crate::replica::{deleted_batches, gap_causes, reopening};
+use crate::replica::{deleted_batches, gap_causes, holes, reopening};
 use crate::types::BrokerId;
 
 /// How often a leader looks for new records.
@@ -127,6 +127,7 @@ impl Leaders for Network {
                 answer_call(&request, |question| reopening::answer(replicas, question))
                     .or_else(|| answer_call(&request, |question| deleted_batches::answer(replicas, question)))
                     .or_else(|| answer_call(&request, |question| gap_causes::answer(replicas, question)))
+                    .or_else(|| answer_call(&request, |question| holes::answer(replicas, question)))
                     .or_else(|| answer_call(&request, |wish| lost_commits::answer(replicas, wish)))
                     .or_else(|| answer_call(&request, |question| local_starts::answer(replicas, question)))
                     .expect("a call that followers make")

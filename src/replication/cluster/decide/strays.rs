@@ -268,7 +268,9 @@ fn explain(image: &MetadataImage, node: BrokerId, doubt: Doubt, ids: &[TopicIdPa
             "{what} with records that the bucket has lost. {add_back}: the leader then uploads the records again"
         ),
         Doubt::DamagedLeader => {
-            format!("{what} whose leader has damaged records. {add_back}: the leader then copies the records")
+            format!(
+                "{what} whose leader has damaged records, or has given some up. {add_back}: the leader then copies the records"
+            )
         }
         Doubt::MissedRewind => format!(
             "{what} with records that may have been lost in an unclean election or a restore. {add_back}: it then saves such records in truncated/ of its log directory"

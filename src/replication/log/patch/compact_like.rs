@@ -42,7 +42,12 @@ impl Patch {
             |own: &&Batch| own.has_data() && (offsets.start..end_offset).contains(&own.header.last_offset());
         for own in self.batches.values().filter(is_compared).cloned().collect::<Vec<_>>() {
             let base_offset = own.header.base_offset;
-            let left = own.compacted_like(others.get(&base_offset))?;
+            let other = others.get(&base_offset);
+            if other.is_none_or(Batch::is_stand_in) && self.source_holes.contains(&own.header.last_offset()) {
+                continue;
+            }
+
+            let left = own.compacted_like(other)?;
             self.has_dropped |= left.as_ref().is_none_or(|left| left.header.record_count < own.header.record_count);
             match left {
                 Some(left) => self.batches.insert(base_offset, left),

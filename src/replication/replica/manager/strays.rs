@@ -11,7 +11,7 @@
 //!
 //! A replica also stays while its partition is offline, and if it has missed an unclean election: no leader has
 //! compared its records with its own. And it stays while this broker's metadata may be old: the partition may have lost its
-//! new replicas since.
+//! new replicas since. It also stays if a repair has given up records while this broker was away.
 //!
 //! Disks and objects fail while a stray waits. So a handover counts only if the stray can go at once, and checks that
 //! had a long pause are repeated. A lone leader must also answer just before the deletion.
@@ -40,6 +40,7 @@ use crate::bucket::BucketError;
 use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::peers::brokers::Brokers;
+use crate::replica::holes::AskHoles;
 use crate::replica::scrub::{Scrub, Scrubbed};
 use crate::store::{Durability, Health, LocalId, PartitionRow, StateRow, StoreError, Write};
 use crate::types::{BrokerId, TopicIdPartition};
@@ -67,6 +68,8 @@ pub(super) struct Stray {
     checks: Checks,
     /// Whether the log has said that it stays, because of an unclean election or the leader's damage.
     is_reported: bool,
+    /// The same because of a hole, which can follow that damage.
+    is_hole_reported: bool,
     /// What the last complete round of checks has found. `None` before the first.
     has_other_copy: Option<bool>,
     /// What the row [`LAST_COPY`] says.
@@ -84,7 +87,7 @@ struct Checks {
     scrubbed_end: i64,
     /// Which leader that was.
     scrubbed_by: Option<BrokerId>,
-    /// Whether the leader's last answer was that its records are damaged.
+    /// Whether the leader's last answer was that its records are damaged, or given up.
     is_leader_damaged: bool,
     /// When a handover ended, which has checked the replicas that stay.
     handed_over_at: Option<Instant>,
@@ -124,6 +127,7 @@ impl Stray {
             may_be_newer: false,
             checks: Checks::default(),
             is_reported: false,
+            is_hole_reported: false,
             has_other_copy: None,
             is_marked_as_last: None,
         }
@@ -309,7 +313,38 @@ impl ReplicaManager {
             debug!(partition = %found.row.id, %error, "a former replica stays until the bucket answers");
             false
         });
-        is_in_bucket && self.is_leader_intact(image, found).await
+        is_in_bucket && self.fills_no_hole(image, found).await && self.is_leader_intact(image, found).await
+    }
+
+    /// While this broker was away, a repair may have given up records that the stray has.
+    async fn fills_no_hole(&self, image: &MetadataImage, found: &Found) -> bool {
+        let PartitionRow { id, log_start_offset, log_end_offset, .. } = found.row;
+        let (Some(brokers), Some(state)) = (self.brokers.get(), image.partition(&id)) else { return true };
+        if !brokers.cluster.image().is_active(state.leader) {
+            return false;
+        }
+
+        let holes = match brokers.call(state.leader, &AskHoles { id }).await {
+            Ok(holes) => holes,
+            // An older version cannot say it.
+            Err(CallError::Unknown) => None,
+            Err(error) => {
+                debug!(partition = %id, %error, "a former replica stays until the leader answers");
+                return false;
+            }
+        };
+        let offsets = log_start_offset..log_end_offset;
+        // A new replica that has copied the hole is not asked before it is in sync.
+        let own_holes = found.suspended.as_ref().and_then(|partition| partition.holes().ok()?);
+        let fills_hole = holes.is_some_and(|holes| {
+            let has_copied = own_holes.is_some_and(|own| own.overlaps(&holes.offsets));
+            !has_copied && holes.may_be_filled_by(self.options.broker_id, &offsets)
+        });
+        if fills_hole {
+            self.change_checks(&id, |checks| checks.is_leader_damaged = true);
+            self.report_given_up(image, &id);
+        }
+        !fills_hole
     }
 
     /// Whether the partition can do without the stray's records. The next call goes on where this one has stopped.

@@ -19,6 +19,7 @@ use super::transaction_list::{aborted_in, open_in};
 use super::{Attempt, WHOLE_LOG_ONLY};
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, Patch};
+use crate::replica::partition::GivenUp;
 use crate::replica::rows;
 #[cfg(any(test, feature = "testing"))]
 use crate::sim::old_bugs::OldBug;
@@ -51,6 +52,22 @@ impl Attempt<'_> {
         Ok(())
     }
 
+    /// As [`Self::plan_comparison`], for deleted values that readers have had anyway.
+    pub(super) async fn plan_comparison_beside_readers(&self, end_offset: i64) -> Result<(), LogError> {
+        let readers_wait = self.partition.awaits_comparison();
+        self.plan_comparison(end_offset).await?;
+        if !readers_wait && self.partition.awaits_comparison() {
+            self.end_wait_of_readers().await?;
+        }
+        Ok(())
+    }
+
+    async fn end_wait_of_readers(&self) -> Result<(), LogError> {
+        self.store_rows(vec![rows::row(rows::COMPARED_ONCE, Some(1))]).await?;
+        self.partition.stop_awaiting_comparison();
+        Ok(())
+    }
+
     /// Any replica may be the one that has removed the tombstone. Those that cannot answer now are asked again later.
     pub(super) async fn drop_deleted_values(&mut self) -> Result<(), LogError> {
         let damage = self.partition.damage();
@@ -71,8 +88,7 @@ impl Attempt<'_> {
                 self.partition.note_compacted_like(source);
                 // It may have lost a tombstone meanwhile.
                 if ends_wait && self.is_sound(source).await {
-                    self.store_rows(vec![rows::row(rows::COMPARED_ONCE, Some(1))]).await?;
-                    self.partition.stop_awaiting_comparison();
+                    self.end_wait_of_readers().await?;
                 }
             }
         }
@@ -95,7 +111,7 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    async fn is_sound(&mut self, source: BrokerId) -> bool {
+    pub(super) async fn is_sound(&mut self, source: BrokerId) -> bool {
         // Every log is compacted up to offset 0.
         self.connections.is_clean(source, 0).await
     }
@@ -138,6 +154,10 @@ impl Attempt<'_> {
     /// Returns false if it has not got to the end.
     async fn compact_like(&mut self, source: BrokerId, end_offset: i64) -> Result<bool, LogError> {
         let log = self.partition.log();
+        let Some(holes) = self.holes_of(source).await else { return Ok(false) };
+        let source_holes =
+            holes.filter(|holes| self.may_have_records_of(holes, source)).map_or(0..0, |holes| holes.offsets);
+
         let mut offset = log.start_offset();
         while offset < end_offset {
             let mut patch = log.begin_patch(offset..end_offset, PATCH_RUNS).await?;
@@ -146,6 +166,7 @@ impl Attempt<'_> {
                 return Ok(false);
             }
 
+            patch.source_holes = source_holes.clone();
             let patch_end = patch.offsets.end.min(end_offset);
             while offset < patch_end {
                 let Some(mut data) = self.fetch_from_whole_log(source, offset..end_offset).await else {
@@ -173,6 +194,13 @@ impl Attempt<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Whether the source has yet to ask this replica about its holes, or one that has filled the holes here.
+    fn may_have_records_of(&self, holes: &GivenUp, source: BrokerId) -> bool {
+        let asked_here = self.partition.given_up().map(|own| own.asked).unwrap_or_default();
+        let mut origins = asked_here.into_iter().chain([self.replicator.replicas.broker_id()]);
+        origins.any(|origin| origin != source && !holes.asked.contains(&origin))
     }
 
     /// `None` if the replica is silent, or may lack records for another reason than compaction.

@@ -2,7 +2,8 @@
 //! it is asked once, and its records go straight into the holes. The log gets no gap for that, because a search would stop
 //! all readers, and take the repaired replica and its copies out of the ISR together.
 //!
-//! Compacted logs are left out: their holes look like the gaps of compaction, and a returned value may be a deleted one.
+//! In a compacted log, a returned value may be a deleted one. So that log does get a gap behind the value, until it has
+//! copied the newcomer's tombstones. And it compares itself with the others, because the hole may have had tombstones.
 
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use std::collections::BTreeSet;
@@ -14,7 +15,7 @@ use super::{ASKS_IF_STABLE, Answer, Attempt, Undecided};
 use crate::cluster::PartitionState;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, Patch};
-use crate::replica::partition::{GivenUp, ReplicaError};
+use crate::replica::partition::{GivenUp, Outcome, ReplicaError};
 use crate::replica::replicator::Replicator;
 use crate::store::{Health, StateRow};
 use crate::types::BrokerId;
@@ -54,14 +55,55 @@ fn are_in_sync(state: &PartitionState, one: BrokerId, other: BrokerId) -> bool {
 
 impl Attempt<'_> {
     /// For a patch that has got all it can. Its log was repaired, or is damaged and follows the repair of another one.
-    pub(super) async fn give_up(&self, patch: &Patch, answers: &[(BrokerId, Answer)]) -> Result<(), LogError> {
+    /// `is_lost`: no intact log has answered for it. Returns false if a replica must be asked again.
+    pub(super) async fn give_up(
+        &mut self,
+        patch: &Patch,
+        answers: &[(BrokerId, Answer)],
+        is_lost: bool,
+    ) -> Result<bool, LogError> {
         #[cfg(any(test, feature = "testing"))]
         if crate::sim::old_bugs::OldBug::ForgottenHoles.is_back() {
-            return Ok(());
+            return Ok(true);
         }
-        let Some(from_offset) = patch.first_missing(patch.offsets.start) else { return Ok(()) };
-        let asked = answers.iter().filter(|(_, answer)| *answer != Answer::Silent).map(|(id, _)| *id).collect();
-        self.add_given_up(GivenUp { offsets: from_offset..patch.offsets.end, asked, may_hide_epochs: false }).await
+        let Some(from_offset) = patch.first_missing(patch.offsets.start) else { return Ok(true) };
+        let answered = || answers.iter().filter(|(_, answer)| *answer != Answer::Silent);
+        let asked = answered().map(|(id, _)| *id).collect();
+        let mut holes = GivenUp { offsets: from_offset..patch.offsets.end, asked, may_hide_epochs: false };
+
+        if self.is_compacted && !is_lost {
+            // Compaction has left these gaps, unless the replicas that have answered say otherwise.
+            let mut has_copied_hole = false;
+            for (source, answer) in answered() {
+                let Some(of_source) = self.holes_behind(*source, *answer).await else { return Ok(false) };
+                match of_source.filter(|of_source| of_source.overlaps(&holes.offsets)) {
+                    Some(of_source) => {
+                        has_copied_hole = true;
+                        holes.asked.extend(of_source.asked);
+                    }
+                    None if *answer == Answer::Whole => return Ok(true),
+                    None => {}
+                }
+            }
+            if !has_copied_hole {
+                return Ok(true);
+            }
+        }
+
+        self.store_given_up(holes.join(self.partition.given_up().as_ref())).await?;
+        Ok(true)
+    }
+
+    /// As [`Self::holes_of`]. A replica that is still being mended may give up more, so it is asked each time.
+    async fn holes_behind(&mut self, source: BrokerId, answer: Answer) -> Option<Option<GivenUp>> {
+        if answer != Answer::Whole {
+            return self.holes_of(source).await;
+        }
+        if !self.known_holes.contains_key(&source) {
+            let holes = self.holes_of(source).await?;
+            self.known_holes.insert(source, holes);
+        }
+        self.known_holes.get(&source).cloned()
     }
 
     pub(super) async fn store_copied_holes(&self) -> Result<(), LogError> {
@@ -78,10 +120,6 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    async fn add_given_up(&self, holes: GivenUp) -> Result<(), LogError> {
-        self.store_given_up(holes.join(self.partition.given_up().as_ref())).await
-    }
-
     async fn store_given_up(&self, given_up: GivenUp) -> Result<(), LogError> {
         self.store_rows(vec![given_up.row()]).await?;
         self.partition.set_given_up(Some(given_up));
@@ -90,10 +128,6 @@ impl Attempt<'_> {
 
     pub(super) async fn ask_newcomers(&mut self) -> Result<(), ReplicaError> {
         let Some(mut given_up) = self.partition.given_up() else { return Ok(()) };
-        if self.is_compacted || self.partition.config().was_compacted {
-            self.partition.set_given_up(None);
-            return Ok(());
-        }
 
         // Each attempt that fails for lack of room could make readers wait for markers.
         if self.partition.log().place().store.health() != Health::Writable {
@@ -108,6 +142,9 @@ impl Attempt<'_> {
             }
             let is_due = !given_up.asked.contains(&source) && are_in_sync(&self.state, own_id, source);
             if is_due && self.fill_holes(source, &given_up).await? {
+                if self.is_compacted {
+                    self.plan_comparison_beside_readers(given_up.offsets.end).await?;
+                }
                 given_up.asked.insert(source);
                 self.store_given_up(given_up.clone()).await?;
             }
@@ -135,7 +172,9 @@ impl Attempt<'_> {
             patch.offsets.end = patch.offsets.end.min(unread.end);
             patch.may_hide_epochs_below = given_up.may_hide_epochs.then_some(unread.end);
             let before = patch.clone();
-            if self.copy(source, &mut patch, Undecided::Wait).await? == Answer::Silent {
+            if !self.prepare_for_old_values(source, &patch).await?
+                || self.copy(source, &mut patch, Undecided::Wait).await? == Answer::Silent
+            {
                 return Ok(false);
             }
             let offsets = patch.offsets.clone();
@@ -149,12 +188,35 @@ impl Attempt<'_> {
             if patch.may_lack_commits(&before) {
                 self.note_missing_markers(given_up.offsets.start.max(log.start_offset())..offsets.end).await?;
             }
-            if !patch.apply(log).await? {
+            let is_applied = match self.is_compacted {
+                true => self.apply(patch, Outcome::Done).await?,
+                false => patch.apply(log).await?,
+            };
+            if !is_applied {
                 return Ok(false);
             }
             warn!(topic = %partition.topic(), partition = partition.id().partition, ?offsets, source, "copied records from another replica that a repair had given up. Consumers that have passed these offsets have missed them");
         }
         Ok(true)
+    }
+
+    /// If tombstones behind the patch are gone here, they must follow from the source. Returns false if it may lack them.
+    async fn prepare_for_old_values(&mut self, source: BrokerId, patch: &Patch) -> Result<bool, ReplicaError> {
+        self.to_follow.clear();
+        self.has_unclean_values = false;
+        if !self.is_compacted {
+            return Ok(true);
+        }
+
+        let purged_end = self.partition.log().purged_end()?;
+        if patch.offsets.start < purged_end {
+            if self.check_outdated(source).await? != Some(false) {
+                return Ok(false);
+            }
+            self.to_follow.push(source);
+            self.has_unclean_values = !self.connections.is_clean(source, purged_end).await;
+        }
+        Ok(self.is_sound(source).await)
     }
 
     /// Whether a replica knows how all transactions up to this offset have ended. If an open one is aborted later, a log

@@ -2,20 +2,24 @@
 //! its broker was unregistered, or a reassignment adds it with an old log ([`crate::replica::mender`]).
 
 use bytes::{Buf, BufMut, Bytes};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use tracing::warn;
 
-use super::{Partition, rows};
+use super::{LeaderLog, Partition, rows};
 use crate::log::LogError;
 use crate::log::patch::is_stand_in;
 use crate::protocol::record_batch::Batches;
-use crate::replica::gap_causes::{EpochStarts, GapCauses};
+use crate::replica::ask_leader;
+use crate::replica::gap_causes::{EpochStarts, GapCauses, end_of_gaps};
+use crate::replica::holes::AskHoles;
+use crate::replica::leaders::Leaders;
 use crate::store::StateRow;
 use crate::types::BrokerId;
 
 /// The value of [`rows::GIVEN_UP`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GivenUp {
     /// From the first hole to the last one.
     pub offsets: Range<i64>,
@@ -35,6 +39,15 @@ impl GivenUp {
             asked: &self.asked & &other.asked,
             may_hide_epochs: self.may_hide_epochs || other.may_hide_epochs,
         }
+    }
+
+    pub fn overlaps(&self, offsets: &Range<i64>) -> bool {
+        self.offsets.start < offsets.end && offsets.start < self.offsets.end
+    }
+
+    /// Whether a log with these offsets on this broker may have the missing records.
+    pub fn may_be_filled_by(&self, broker: BrokerId, offsets: &Range<i64>) -> bool {
+        self.overlaps(offsets) && !self.asked.contains(&broker)
     }
 
     pub fn row(&self) -> StateRow {
@@ -86,6 +99,12 @@ impl Partition {
         };
 
         self.resume_copied_holes(&rows);
+        if let Some(given_up) = self.given_up_in(&rows) {
+            self.set_given_up(Some(given_up));
+        }
+    }
+
+    fn given_up_in(&self, rows: &rows::Rows) -> Option<GivenUp> {
         let noted = rows.bytes(rows::GIVEN_UP).and_then(GivenUp::parse);
         let unsearched = rows.number(rows::GAP).filter(|_| self.gap().is_none());
         let repaired = unsearched.map(|from| GivenUp {
@@ -93,9 +112,24 @@ impl Partition {
             asked: BTreeSet::new(),
             may_hide_epochs: false,
         });
-        if let Some(given_up) = repaired.map(|repaired| repaired.join(noted.as_ref())).or(noted) {
-            self.set_given_up(Some(given_up));
-        }
+        repaired.map(|repaired| repaired.join(noted.as_ref())).or(noted)
+    }
+
+    /// All that this log goes on without, also if it is the only replica. Blocks.
+    pub(in crate::replica) fn holes(&self) -> Result<Option<GivenUp>, LogError> {
+        // These come first, because the mender forgets them after it has stored them.
+        let copied = self.copied_holes();
+        let place = self.log.place();
+        let rows = rows::read(&*place.store, place.local_id)?;
+
+        let stored = rows.suffixes(rows::COPIED_HOLES).filter_map(GivenUp::parse).chain(self.given_up_in(&rows));
+        let holes = stored.chain(copied).reduce(|all, one| all.join(Some(&one)));
+        Ok(holes.filter(|holes| holes.offsets.end > self.log.start_offset()))
+    }
+
+    fn is_or_was_compacted(&self) -> bool {
+        let config = self.config.load();
+        config.cleanup_compact || config.was_compacted
     }
 
     /// These replicas have none of the damaged records that count as lost.
@@ -126,11 +160,18 @@ impl Partition {
             damage.given_up.iter().chain(&damage.copied_holes).cloned().reduce(|all, one| all.join(Some(&one)))
         });
         let first_hole = holes.as_ref().map_or(i64::MAX, |holes| holes.offsets.start);
-        let holes_from = purged_end.min(first_hole).max(compacted_end);
+        let mut holes_from = purged_end.min(first_hole).max(compacted_end);
+
+        let mut compacted_holes = None;
+        if self.is_or_was_compacted() {
+            // The follower asks again there, because the mender may still give these records up.
+            holes_from = holes_from.min(self.gap().unwrap_or(i64::MAX));
+            compacted_holes = self.holes()?;
+        }
 
         let known = holes.filter(|holes| !holes.may_hide_epochs);
         let epochs_in_holes = known.map(|holes| self.epoch_starts(holes.offsets)).transpose()?;
-        Ok(GapCauses { purged_end: purged_end.min(compacted_end), holes_from, epochs_in_holes })
+        Ok(GapCauses { purged_end: purged_end.min(compacted_end), holes_from, epochs_in_holes, compacted_holes })
     }
 
     fn epoch_starts(&self, offsets: Range<i64>) -> Result<EpochStarts, LogError> {
@@ -140,10 +181,29 @@ impl Partition {
         Ok(EpochStarts { starts: starts.filter(|start| offsets.contains(start)).collect(), offsets })
     }
 
+    /// For a compacted log that is copied anew: whether it may have records that its leader has given up.
+    pub(super) async fn may_fill_holes_of(
+        &self,
+        leader: &LeaderLog,
+        cut: i64,
+        leaders: Option<&dyn Leaders>,
+    ) -> Result<bool, LogError> {
+        let offsets = self.log.start_offset().max(leader.log_start_offset)..self.log.end_offset();
+        let is_copied_anew = cut <= offsets.start && !offsets.is_empty() && self.may_be_compacted()?;
+        let Some(leaders) = leaders.filter(|_| is_copied_anew) else { return Ok(false) };
+
+        let holes = ask_leader::ask(leaders, self, &AskHoles { id: self.id() }).await?.flatten();
+        Ok(holes.is_some_and(|holes| holes.may_be_filled_by(self.broker_id, &offsets)))
+    }
+
     /// A follower copies the holes that its leader has given up. Call it before the append.
     pub(super) fn holes_among(&self, records: &Bytes, causes: &GapCauses, leader: BrokerId) -> Option<GivenUp> {
-        let config = self.config.load();
-        if causes.holes_from == i64::MAX || config.cleanup_compact || config.was_compacted {
+        if let Some(holes) = &causes.compacted_holes {
+            let gaps = self.log.next_offset()..end_of_gaps(records, self.log.next_offset())?;
+            // The leader has all that the others had.
+            return holes.overlaps(&gaps).then(|| GivenUp { asked: &holes.asked | &[leader].into(), ..holes.clone() });
+        }
+        if causes.holes_from == i64::MAX || self.is_or_was_compacted() {
             return None;
         }
 
@@ -225,7 +285,7 @@ mod tests {
         {
             let (_store, partition) = fixture();
             let epochs_in_holes = Some(EpochStarts { offsets, starts: vec![start] });
-            copy_gap(&partition, GapCauses { purged_end: 0, holes_from: 0, epochs_in_holes }).await;
+            copy_gap(&partition, GapCauses { holes_from: 0, epochs_in_holes, ..GapCauses::UNKNOWN }).await;
 
             assert_eq!(partition.copied_holes()[0].may_hide_epochs, !is_known);
             assert_eq!(partition.gap_causes().unwrap().epochs_in_holes.is_some(), is_known);
@@ -234,13 +294,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_gap_that_may_be_from_compaction_is_no_hole() {
-        let compacted = GapCauses { purged_end: 11, holes_from: 11, epochs_in_holes: None };
+        let compacted = GapCauses { purged_end: 11, holes_from: 11, ..GapCauses::UNKNOWN };
         for (told, purged_end) in [(compacted, 11), (GapCauses::UNKNOWN, 0)] {
             let (_store, partition) = fixture();
             copy_gap(&partition, told).await;
 
             assert_eq!(partition.copied_holes(), []);
-            assert_eq!(partition.gap_causes(), Ok(GapCauses { purged_end, holes_from: 11, epochs_in_holes: None }));
+            assert_eq!(partition.gap_causes(), Ok(GapCauses { purged_end, holes_from: 11, ..GapCauses::UNKNOWN }));
         }
     }
 

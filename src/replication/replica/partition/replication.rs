@@ -372,8 +372,10 @@ impl Partition {
         leader: &LeaderLog,
         leader_epoch: LeaderEpoch,
         cut: i64,
+        leaders: Option<&dyn Leaders>,
     ) -> Result<truncated::SavedTail<'_>, ReplicaError> {
-        let error = match truncated::save(self, leader, cut).await {
+        let fills_holes = self.may_fill_holes_of(leader, cut, leaders).await?;
+        let error = match truncated::save(self, leader, cut, fills_holes).await {
             Ok(saved) => return Ok(saved),
             Err(error) => error,
         };
@@ -450,7 +452,7 @@ impl Partition {
             false => None,
         };
         let needs_refill = self.plan_refill(cut).await?;
-        let _saved = self.save_tail(&leader, leader_epoch, cut).await?;
+        let _saved = self.save_tail(&leader, leader_epoch, cut, leaders).await?;
         let meets_stand_ins = may_remove_committed && self.meets_stand_ins(cut, &reopened).await;
 
         let removes_epoch = match leader.location {

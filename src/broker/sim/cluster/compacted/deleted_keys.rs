@@ -32,7 +32,7 @@ fn finding(history: impl AsyncFn(&mut World, [BrokerId; 3])) -> Option<String> {
 }
 
 /// Returns the batch's offset. Compaction will not join two such batches in one run.
-async fn write_apart(world: &World, keys: &[&str], value: Option<&str>) -> i64 {
+pub(super) async fn write_apart(world: &World, keys: &[&str], value: Option<&str>) -> i64 {
     let offset = replica(world, roles(world)[0]).log().end_offset();
     begin_batch(world, keys, value).done().await.expect("acknowledged");
     // This leaves a gap in its run, for which the mender asks every replica.
@@ -78,13 +78,13 @@ async fn restore_with_damaged_tombstone(world: &mut World, restored: &[BrokerId]
     value_offset
 }
 
-fn spoil(world: &World, id: BrokerId, offset: i64) {
+pub(super) fn spoil(world: &World, id: BrokerId, offset: i64) {
     let stored = world.stored(id, 0).expect("a replica");
     let run = stored.runs().into_iter().find(|run| run.last_offset >= offset).expect("a run");
     stored.disk.spoil(stored.local_id, run.base_offset, Fault::BadSector);
 }
 
-fn find_damage(world: &World, id: BrokerId) {
+pub(super) fn find_damage(world: &World, id: BrokerId) {
     values(&replica(world, id), i64::MAX);
 }
 

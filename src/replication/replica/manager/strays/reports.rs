@@ -20,7 +20,18 @@ impl ReplicaManager {
             error!(
                 topic = topic_of(image, id),
                 partition = id.partition,
-                "the leader has damaged records that a former replica on this broker may still have, so that replica stays. Add this broker to the partition with `ottla reassign-partitions`: the leader then copies them. Or give them up with `ottla store repair` on the leader"
+                "the leader has damaged records that a former replica on this broker may still have, so that replica stays. Add this broker to the partition with `ottla reassign-partitions`: the leader then copies them. Or give them up with `ottla store repair` on the leader, and `ottla store strays --remove` here"
+            );
+        }
+    }
+
+    pub(super) fn report_given_up(&self, image: &MetadataImage, id: &TopicIdPartition) {
+        if self.change_stray(id, |stray| std::mem::replace(&mut stray.is_hole_reported, true)) == Some(false) {
+            error!(
+                topic = topic_of(image, id),
+                topic_id = %id.topic_id,
+                partition = id.partition,
+                "a repair has given up records that a former replica on this broker may still have, so that replica stays. Add this broker to the partition with `ottla reassign-partitions`: the others then copy them. Or delete it with `ottla store strays --remove --topic-id ID --partition N`"
             );
         }
     }

@@ -26,7 +26,7 @@ use crate::cluster::ApiError;
 use crate::replica::compactor::clean_ends;
 use crate::replica::confirmed_time::{self, SeenJumps, WallTime};
 use crate::replica::partition::lost_commits;
-use crate::replica::{deleted_batches, gap_causes, reopening, scrub};
+use crate::replica::{deleted_batches, gap_causes, holes, reopening, scrub};
 use incoming::Incoming;
 
 /// A function gets its request only from [`Incoming`], which checks the right and forwards the call first.
@@ -58,6 +58,7 @@ async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: B
         Tag::OpenAt => call.answer(|question| ready(reopening::answer(&broker.replicas, question))).await,
         Tag::DeletedBatches => call.answer(|question| ready(deleted_batches::answer(&broker.replicas, question))).await,
         Tag::GapCauses => call.answer(|question| ready(gap_causes::answer(&broker.replicas, question))).await,
+        Tag::Holes => call.answer(|question| ready(holes::answer(&broker.replicas, question))).await,
         Tag::MarkLoss => call.answer(|wish| ready(lost_commits::answer(&broker.replicas, wish))).await,
         Tag::GroupOffsets => call.answer(|question| streams_purge::answer(broker, question).map(Ok)).await,
         Tag::DescribeNodes => call.answer(|request| nodes::describe(broker, context, request)).await,
