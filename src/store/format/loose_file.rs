@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,6 +23,8 @@ pub struct LooseFile {
 /// A run in a [`LooseFile`]. Only the index knows whether it is alive.
 #[derive(Clone, Copy, Debug)]
 pub struct LooseRun {
+    /// Of its group. It tells the order of writing only in the files of the log: see [`place_in_log`].
+    pub sequence: u64,
     pub local_id: LocalId,
     pub base_offset: i64,
     pub last_offset: i64,
@@ -30,12 +33,27 @@ pub struct LooseRun {
     pub(crate) crc: u32,
 }
 
+/// The partition has given up its records from `end_offset` on, before the runs of the group `sequence` came.
+#[derive(Clone, Copy, Debug)]
+pub struct LooseTruncation {
+    pub sequence: u64,
+    pub local_id: LocalId,
+    pub end_offset: i64,
+}
+
 #[derive(Default)]
 pub struct Contents {
     pub runs: Vec<LooseRun>,
     pub created: Vec<(LocalId, TopicIdPartition)>,
+    pub truncations: Vec<LooseTruncation>,
+    /// The sequence numbers of the groups.
+    pub sequences: Vec<u64>,
     /// Whether a group is unreadable, and a later one is not.
     pub has_holes: bool,
+    /// The positions of such groups. Empty for a spool.
+    pub holes: Vec<Range<u64>>,
+    /// Where the last readable group ends. 0 for a spool.
+    pub end_position: u64,
     /// One more than the highest sequence number of a group. 0 without groups.
     pub(crate) next_sequence: u64,
 }
@@ -46,6 +64,11 @@ pub fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
     names.retain(|name| file_id_of(name).is_some_and(|file_id| FileKind::of(file_id) != FileKind::Segment));
     names.sort_by_key(|name| file_id_of(name));
     Ok(names.iter().map(|name| folder.join(name)).collect())
+}
+
+/// The number of a `.rec` file. Its groups go on with the sequence numbers of the file before it.
+pub fn place_in_log(path: &Path) -> Option<u64> {
+    file_id_of(path.file_name()?.to_str()?).filter(|file_id| FileKind::of(*file_id).is_in_log())
 }
 
 impl LooseFile {
@@ -77,7 +100,7 @@ impl LooseFile {
             // Only where a group is due, because each attempt reads from the file.
             let corrected = || (position == last_end).then(|| self.corrected_group_at(position)).flatten();
             if let Some(group) = group.or_else(corrected) {
-                contents.has_holes |= position != last_end;
+                contents.holes.extend((position != last_end).then_some(last_end..position));
                 position = group.end;
                 last_end = group.end;
                 contents.add(group);
@@ -85,7 +108,24 @@ impl LooseFile {
                 position += BLOCK_BYTES as u64;
             }
         }
+
+        contents.has_holes = !contents.holes.is_empty();
+        contents.end_position = last_end;
         Ok(contents)
+    }
+
+    /// The positions from `start` to the last block that was written. `None` if there are only zeros.
+    pub fn written_from(&self, start: u64) -> Result<Option<Range<u64>>, StoreError> {
+        let length = Walked::new(Arc::clone(&self.file), self.seed)?.length;
+        let end_of = |position: u64| length.min(position + BLOCK_BYTES as u64);
+        // A bad sector may have had a group.
+        let is_unused = |position: &u64| {
+            let block = self.file.read_at(*position, (end_of(*position) - position) as usize);
+            block.is_ok_and(|block| block.iter().all(|byte| *byte == 0))
+        };
+
+        let last = (start..length).step_by(BLOCK_BYTES).filter(|position| !is_unused(position)).max();
+        Ok(last.map(|position| start..end_of(position)))
     }
 
     fn group_at(&self, walked: &mut Walked, position: u64) -> Result<Option<ReadGroup>, StoreError> {
@@ -148,14 +188,20 @@ pub(crate) fn seed_of_groups(file: &Arc<dyn DiskFile>, file_id: u64) -> Result<O
 
 impl Contents {
     pub(crate) fn add(&mut self, group: ReadGroup) {
-        self.next_sequence = self.next_sequence.max(group.header.sequence.saturating_add(1));
+        let sequence = group.header.sequence;
+        self.sequences.push(sequence);
+        self.next_sequence = self.next_sequence.max(sequence.saturating_add(1));
         for (entry, position) in group.entries.into_iter().zip(group.positions) {
             let local_id = entry.local_id;
             match entry.change {
                 Change::Create(id) => self.created.push((local_id, id)),
                 Change::Append { base_offset, last_offset, run_bytes, run_crc: crc, .. } => {
                     let length_bytes = run_bytes as usize;
-                    self.runs.push(LooseRun { local_id, base_offset, last_offset, position, length_bytes, crc });
+                    let run = LooseRun { sequence, local_id, base_offset, last_offset, position, length_bytes, crc };
+                    self.runs.push(run);
+                }
+                Change::Truncate(end_offset) => {
+                    self.truncations.push(LooseTruncation { sequence, local_id, end_offset });
                 }
                 _ => {}
             }
