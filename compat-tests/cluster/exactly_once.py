@@ -191,7 +191,7 @@ def test_streams_spring_and_flink_copy_each_record_once() -> None:
         Course(cluster, programs, dict.fromkeys(applications, int)).each_comes_once(write)
 
 
-@Schedule(seconds=25, exclusive=PROCESSORS)
+@Schedule(seconds=25, exclusive=PROCESSORS, is_long=True)
 def test_mirrormaker_copies_each_record_once() -> None:
     require("java", "mvn")
     with three_nodes() as new, Cluster(voters=1) as old:
@@ -258,7 +258,7 @@ def postgres() -> Iterator[tuple[int, Callable[[str], None]]]:
             raise
 
 
-@Schedule(seconds=35, exclusive=PROCESSORS)
+@Schedule(seconds=35, exclusive=PROCESSORS, is_long=True)
 def test_debezium_and_a_file_source_write_each_record_once() -> None:
     require("java", "mvn")
     with three_nodes() as cluster, postgres() as (port, sql):

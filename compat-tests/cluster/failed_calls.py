@@ -22,6 +22,7 @@ from runner import Schedule
 BURST = 8
 AVAILABLE_GROUPS_TAG = 20_042
 IS_LONG = bool(os.environ.get("OTTLA_TEST_LONG"))
+SEED = int(os.environ.get("OTTLA_SEED") or 0)
 
 
 def compile_library(node: Node, name: str) -> pathlib.Path:
@@ -30,15 +31,15 @@ def compile_library(node: Node, name: str) -> pathlib.Path:
     return library
 
 
-def each_failed_call(node: Node, count: int = 1, step: int = 1) -> Iterator[int]:
+def each_failed_call(node: Node, count: int = 1, step: int = 1, first: int = 1) -> Iterator[int]:
     """In each round, so many calls of the node's process fail in a row. Ends after the first round that had too few calls."""
     library, note = compile_library(node, "failing"), node.folder / "has-failed"
-    for number in itertools.count(1, step):
+    for number in itertools.count(first, step):
         calls = f"FAIL_IN={log_dirs(node)[0].parent}/", f"FAIL_AT={number}", f"FAIL_COUNT={count}"
         node.within = ("env", f"LD_PRELOAD={library}", *calls, f"FAIL_NOTE={note}")
         yield number
         if not note.exists():
-            assert number > 3, "the library does not see the calls"
+            assert number > max(3, first), "the library does not see the calls"
             return
         note.unlink()
 
@@ -62,7 +63,13 @@ def try_start(node: Node) -> str:
 
 def check_keeps_refusing(node: Node, words: str, counts: tuple[int, ...] = (1, BURST)) -> None:
     """A start may go on without the directory that has failed. But it must leave the signs of the danger."""
-    for number in (number for count in counts for number in each_failed_call(node, count)):
+
+    def calls(count: int) -> Iterator[int]:
+        # In a short run, each call still fails in some burst. The seed says where they begin.
+        step = 1 if IS_LONG else max(1, count // 2)
+        return each_failed_call(node, count, step, first=1 + SEED % step)
+
+    for number in (number for count in counts for number in calls(count)):
         said = try_start(node)
         assert len(log_dirs(node)) > 1 or " ready " not in said, f"call {number} has failed:\n{said}"
         node.within = ()

@@ -36,10 +36,13 @@ class Schedule:
     """`seconds`: about how long a test takes. The longest ones start first, so that none runs alone at the end.
 
     `exclusive`: something that it cannot share. Tests that name the same thing run one after the other.
+
+    `is_long`: it runs only with OTTLA_TEST_LONG, or if it is named. A shorter test must guard the same promise.
     """
 
     seconds: int = 0
     exclusive: str | None = None
+    is_long: bool = False
 
     def __call__(self, test: Test) -> Test:
         vars(test)["schedule"] = self

@@ -55,7 +55,7 @@ def used_bytes(node):
     return total
 
 
-@Schedule(seconds=40, exclusive=PROCESSORS)
+@Schedule(seconds=40, exclusive=PROCESSORS, is_long=True)
 def test_a_small_disk_serves_for_ever():
     with Cluster(voters=1, settings=SETTINGS) as cluster:
         node = cluster.nodes[1]
