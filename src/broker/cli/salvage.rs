@@ -12,6 +12,8 @@ mod outcomes;
 mod records;
 mod stored;
 mod target;
+#[cfg(test)]
+mod tests;
 
 use arc_swap::ArcSwap;
 use clap::Args;

@@ -24,7 +24,7 @@ const EXTENT_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct Stored {
-    /// By the folder of their segments, or by `FOLDER#LOCAL_ID` for record files.
+    /// By their segment or its folder, or by `FOLDER#LOCAL_ID` for record files.
     pub partitions: BTreeMap<String, StoredPartition>,
     /// A sentence for each file whose records are left out in part.
     pub losses: Vec<String>,
@@ -109,9 +109,7 @@ impl Stored {
     }
 
     fn add_segment(&mut self, path: &Rc<Path>) -> io::Result<()> {
-        // All adopted segments lie in one folder, whatever their partition.
-        let is_adopted = path.extension().is_some_and(|extension| extension == "kafka");
-        let name = if is_adopted { path.display().to_string() } else { folder_of(path) };
+        let name = if is_part_of_log(path) { folder_of(path) } else { path.display().to_string() };
 
         let file_bytes = fs::metadata(path)?.len();
         let intact_bytes = self.add_intact(&name, path, 0..file_bytes, POSSIBLE_OFFSETS)?;
@@ -272,6 +270,15 @@ fn files_in(path: &Path) -> io::Result<Vec<PathBuf>> {
 
 fn is_segment(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log" || extension == "kafka")
+}
+
+/// Only in Kafka's folder of a partition are all segments of one log. Their names are plain offsets.
+///
+/// Adopted segments share a folder, whatever their partition. The files of a folder in `truncated/` can be of several
+/// histories, or of topics that had the same name. Then offsets, leader epochs and producer ids repeat.
+fn is_part_of_log(segment: &Path) -> bool {
+    let offset = segment.file_name().and_then(|name| name.to_str()?.strip_suffix(".log"));
+    offset.is_some_and(|offset| offset.parse::<u64>().is_ok())
 }
 
 fn folder_of(path: &Path) -> String {
