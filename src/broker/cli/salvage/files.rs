@@ -44,7 +44,7 @@ impl SalvageFiles {
         let stored = Stored::find(&self.paths)?;
         stored.losses.iter().for_each(|loss| eprintln!("ottla: {loss}"));
         if stored.partitions.is_empty() {
-            let advice = "found no records. Name a folder inside truncated/, or a folder with *.rec files";
+            let advice = "found no records. Name truncated/, or a folder with *.log or *.rec files";
             return Err(SalvageError::Refused(advice.into()));
         }
 

@@ -15,6 +15,7 @@ use super::intact_batches::{Found, IntactBatches, POSSIBLE_OFFSETS};
 use super::outcomes::Outcomes;
 use super::records::{self, Record};
 use crate::protocol::record_batch::{BatchView, Batches};
+use crate::store::TRUNCATED;
 use crate::store::backup::{lacks_marked_end, spool_in, spooled_runs};
 use crate::store::loose_file::{self, LooseFile};
 use crate::types::TopicIdPartition;
@@ -262,9 +263,17 @@ fn files_in(path: &Path) -> io::Result<Vec<PathBuf>> {
         return Ok(vec![path.to_owned()]);
     }
 
-    let mut files = fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    files.retain(|file| is_segment(file));
-    files.extend(loose_file::list(path)?);
+    // Other folders stay shallow: RocksDB has `*.log` files too.
+    let has_partitions = std::path::absolute(path)?.ends_with(TRUNCATED);
+    let mut files = loose_file::list(path)?;
+    for entry in fs::read_dir(path)? {
+        let inner = entry?.path();
+        if is_segment(&inner) {
+            files.push(inner);
+        } else if has_partitions && fs::metadata(&inner)?.is_dir() {
+            files.extend(files_in(&inner)?);
+        }
+    }
     Ok(files)
 }
 

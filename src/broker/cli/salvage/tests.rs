@@ -73,3 +73,13 @@ fn a_marker_decides_nothing_in_another_truncated_file() {
     put(&path("kafka/00000000000000000001.log"), &[in_transaction(1, "second"), marker(2, true)]);
     assert_eq!(values(&find(&path("kafka"))), ["first second"]);
 }
+
+#[test]
+fn the_whole_folder_truncated_is_read() {
+    let folder = tempfile::tempdir().unwrap();
+    let truncated = folder.path().join("truncated");
+    for name in ["orders-0", "payments-0"] {
+        put(&truncated.join(name).join("0.0.log"), &[in_transaction(0, name), marker(1, true)]);
+    }
+    assert_eq!(values(&find(&truncated)), ["orders-0", "payments-0"]);
+}
