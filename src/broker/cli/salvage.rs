@@ -9,6 +9,7 @@ pub(super) mod files;
 mod intact_batches;
 mod live;
 mod outcomes;
+mod record_files;
 mod records;
 mod stored;
 mod target;

@@ -42,7 +42,7 @@ impl SalvageFiles {
 
     async fn list_or_copy(&self) -> Result<ExitCode, SalvageError> {
         let stored = Stored::find(&self.paths)?;
-        stored.losses.iter().for_each(|loss| eprintln!("ottla: {loss}"));
+        stored.notes.iter().chain(&stored.losses).for_each(|sentence| eprintln!("ottla: {sentence}"));
         if stored.partitions.is_empty() {
             let advice = "found no records. Name truncated/, or a folder with *.log or *.rec files";
             return Err(SalvageError::Refused(advice.into()));

@@ -13,10 +13,11 @@ use std::rc::Rc;
 use super::SalvageError;
 use super::intact_batches::{Found, IntactBatches, POSSIBLE_OFFSETS};
 use super::outcomes::Outcomes;
+use super::record_files::{End, Kind, RecordFile};
 use super::records::{self, Record};
 use crate::protocol::record_batch::{BatchView, Batches};
 use crate::store::TRUNCATED;
-use crate::store::backup::{lacks_marked_end, spool_in, spooled_runs};
+use crate::store::backup::{lacks_marked_end, spool_in};
 use crate::store::loose_file::{self, LooseFile};
 use crate::types::TopicIdPartition;
 
@@ -29,6 +30,8 @@ pub(super) struct Stored {
     pub partitions: BTreeMap<String, StoredPartition>,
     /// A sentence for each file whose records are left out in part.
     pub losses: Vec<String>,
+    /// The same for what is probably no loss.
+    pub notes: Vec<String>,
 }
 
 #[derive(Default)]
@@ -53,18 +56,25 @@ impl Stored {
     /// Reads all these files once, and those in these folders.
     pub fn find(paths: &[PathBuf]) -> Result<Self, SalvageError> {
         let mut this = Self::default();
+        let mut files = Vec::new();
         for given in paths {
-            for path in files_in(given).map_err(|error| unreadable(given, &error))? {
-                let path = Rc::from(path);
-                let read = if is_segment(&path) { this.add_segment(&path) } else { this.add_record_file(&path) };
-                this.losses.extend(read.err().map(|error| format!("{}: {error}", path.display())));
-            }
+            files.extend(files_in(given).map_err(|error| unreadable(given, &error))?);
             // After a kill, only the spool has the newest records.
-            if let Some(spool) = spool_in(given).map(Rc::from) {
-                let read = this.add_spool(given, &spool);
-                this.losses.extend(read.err().map(|error| format!("{}: {error}", spool.display())));
+            files.extend(spool_in(given));
+            this.note_loss(given, check_end(given));
+        }
+
+        let mut record_files = BTreeMap::<String, Vec<Rc<Path>>>::new();
+        for path in files.iter().map(|path| Rc::from(path.as_path())) {
+            if is_segment(&path) {
+                let read = this.add_segment(&path);
+                this.note_loss(&path, read);
+            } else {
+                record_files.entry(folder_of(&path)).or_default().push(path);
             }
-            this.losses.extend(check_end(given).err().map(|error| format!("{}: {error}", given.display())));
+        }
+        for (folder, paths) in record_files {
+            this.add_folder(&folder, paths);
         }
 
         this.partitions.retain(|_, partition| !partition.extents.is_empty());
@@ -72,12 +82,44 @@ impl Stored {
         Ok(this)
     }
 
-    fn add_record_file(&mut self, path: &Rc<Path>) -> io::Result<()> {
+    fn note_loss(&mut self, path: &Path, read: io::Result<()>) {
+        self.losses.extend(read.err().map(|error| format!("{}: {error}", path.display())));
+    }
+
+    fn add_folder(&mut self, folder: &str, paths: Vec<Rc<Path>>) {
+        let mut files = Vec::new();
+        for path in paths {
+            let read = RecordFile::read(Path::new(folder), Rc::clone(&path)).map(|file| files.push(file));
+            self.note_loss(&path, read);
+        }
+
+        for file in &files {
+            let read = match file.kind {
+                Kind::Log(_) | Kind::Moved => self.add_record_file(folder, file),
+                Kind::Spool => self.add_spool(folder, file),
+            };
+            self.note_loss(&file.path, read);
+
+            let end = file.end(&files);
+            self.note_end(&file.path, end);
+        }
+    }
+
+    fn note_end(&mut self, path: &Path, end: End) {
+        let path = path.display();
+        match end {
+            End::Intact => {}
+            End::Torn => self.notes.push(format!("{path}: its last write is broken. That is usual after a crash")),
+            End::Lost => self
+                .losses
+                .push(format!("{path}: writes after its last readable one are damaged or missing, and are left out")),
+        }
+    }
+
+    fn add_record_file(&mut self, folder: &str, RecordFile { path, contents, .. }: &RecordFile) -> io::Result<()> {
         let file = LooseFile::open(path).map_err(io::Error::other)?;
-        let contents = file.contents().map_err(io::Error::other)?;
-        let folder = folder_of(path);
-        for (local_id, id) in contents.created {
-            self.partitions.entry(format!("{folder}#{}", local_id.0)).or_default().id = Some(id);
+        for (local_id, id) in &contents.created {
+            self.partitions.entry(format!("{folder}#{}", local_id.0)).or_default().id = Some(*id);
         }
 
         let mut is_damaged = contents.has_holes;
@@ -95,12 +137,10 @@ impl Stored {
         report_damage(is_damaged)
     }
 
-    fn add_spool(&mut self, records: &Path, path: &Rc<Path>) -> io::Result<()> {
+    fn add_spool(&mut self, folder: &str, RecordFile { path, contents, .. }: &RecordFile) -> io::Result<()> {
         let file = File::open(path)?;
-        let folder = folder_of(path);
-        let contents = spooled_runs(records)?;
         let mut is_damaged = contents.has_holes;
-        for run in contents.runs {
+        for run in &contents.runs {
             let partition = self.partitions.entry(format!("{folder}#{}", run.local_id.0)).or_default();
             let mut batches = vec![0; run.length_bytes];
             file.read_exact_at(&mut batches, run.position)?;

@@ -1,19 +1,37 @@
 //! What `ottla store salvage` finds in folders.
 
-use std::fs;
-use std::path::Path;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use uuid::Uuid;
 
 use super::stored::{Stored, StoredPartition};
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::compression::Compression;
 use crate::protocol::end_marker::EndMarker;
+use crate::protocol::record_batch::{BatchHeader, Batches};
+use crate::store::disk::{DiskStore, StoreOptions};
+use crate::store::{Append, Done, Durability, LocalId, LogStore, Write};
+use crate::types::TopicIdPartition;
 
 const PRODUCER_ID: i64 = 7;
+const BLOCK_BYTES: u64 = 4096;
+const FILE_BYTES: usize = 1 << 20;
 
 fn builder(offset: i64, value: &[u8]) -> BatchBuilder {
     let mut builder = BatchBuilder::new(Compression::None).base_offset(offset).leader_epoch(0);
     builder.add(0, None, Some(value), &[]);
     builder
+}
+
+fn plain(offset: i64, value: &str) -> Vec<u8> {
+    builder(offset, value.as_bytes()).build().unwrap().to_vec()
+}
+
+/// No record file has room for two of them.
+fn large(offset: i64, value: &str) -> Vec<u8> {
+    plain(offset, &(value.to_owned() + &" ".repeat(FILE_BYTES * 2 / 3)))
 }
 
 fn in_transaction(offset: i64, value: &str) -> Vec<u8> {
@@ -32,6 +50,92 @@ fn marker(offset: i64, committed: bool) -> Vec<u8> {
 fn put(path: &Path, batches: &[Vec<u8>]) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, batches.concat()).unwrap();
+}
+
+/// A real store, whose record files the tests copy and damage.
+struct Source {
+    store: DiskStore,
+    folder: tempfile::TempDir,
+}
+
+impl Source {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let options = StoreOptions {
+            record_file_bytes: FILE_BYTES as u64,
+            // No file is removed before the next flush.
+            flush_interval: Duration::from_secs(3600),
+            dead_file_wait: Duration::from_secs(3600),
+            direct_io: false,
+            ..StoreOptions::new(folder.path())
+        };
+        Self { store: DiskStore::open(options).unwrap(), folder }
+    }
+
+    /// They become one group.
+    fn write(&self, writes: Vec<Write>) {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let done: Done = Box::new(move |result| sender.send(result).unwrap());
+        self.store.submit_all(writes, Durability::Synced, done).unwrap();
+        receiver.recv().unwrap().unwrap();
+    }
+
+    fn create(&self, partition: i32) -> LocalId {
+        let local_id = self.store.allocate().unwrap();
+        self.write(vec![Write::Create { local_id, id: TopicIdPartition { topic_id: Uuid::from_u128(1), partition } }]);
+        local_id
+    }
+
+    /// The record files, in a folder without an end mark.
+    fn copy(&self, name: &str) -> PathBuf {
+        let copy = self.folder.path().join(name);
+        fs::create_dir(&copy).unwrap();
+        for file in crate::store::loose_file::list(&self.folder.path().join("records")).unwrap() {
+            // The store may be creating its next file.
+            let bytes = fs::read(&file).unwrap();
+            if bytes.iter().skip(BLOCK_BYTES as usize).any(|byte| *byte != 0) {
+                fs::write(copy.join(file.file_name().unwrap()), bytes).unwrap();
+            }
+        }
+        copy
+    }
+}
+
+fn append(local_id: LocalId, batches: &[Vec<u8>]) -> Write {
+    let batches = batches.concat();
+    let headers: Vec<BatchHeader> = Batches::new(&batches).map(|batch| batch.unwrap().header).collect();
+    Write::Append(Append {
+        local_id,
+        base_offset: headers[0].base_offset,
+        last_offset: headers.last().unwrap().last_offset(),
+        leader_epoch: headers[0].leader_epoch,
+        max_timestamp_ms: 0,
+        batches: batches.into(),
+        state: Vec::new(),
+        may_leave_gap: false,
+        may_use_reserve: false,
+        checked_end: None,
+    })
+}
+
+/// The file that has this text, and the text's position.
+fn place_of(records: &Path, text: &str) -> (PathBuf, u64) {
+    let place = |file: PathBuf| {
+        let position = fs::read(&file).unwrap().windows(text.len()).position(|bytes| bytes == text.as_bytes())?;
+        Some((file, position as u64))
+    };
+    crate::store::loose_file::list(records).unwrap().into_iter().find_map(place).unwrap()
+}
+
+/// The file with the group whose first block has this text, and the group's position.
+fn group_of(records: &Path, text: &str) -> (File, u64) {
+    let (path, position) = place_of(records, text);
+    (File::options().write(true).open(path).unwrap(), position - position % BLOCK_BYTES)
+}
+
+fn break_header(records: &Path, text: &str) {
+    let (file, position) = group_of(records, text);
+    file.write_all_at(&[0; 16], position).unwrap();
 }
 
 fn find(path: &Path) -> Stored {
@@ -82,4 +186,53 @@ fn the_whole_folder_truncated_is_read() {
         put(&truncated.join(name).join("0.0.log"), &[in_transaction(0, name), marker(1, true)]);
     }
     assert_eq!(values(&find(&truncated)), ["orders-0", "payments-0"]);
+}
+
+/// Three record files. Each ends with a small group.
+fn three_files() -> Source {
+    let source = Source::new();
+    let filler = source.create(0);
+    let orders = source.create(1);
+    for offset in 0..3 {
+        source.write(vec![append(filler, &[large(offset, &format!("large-{offset}"))])]);
+        source.write(vec![append(orders, &[plain(offset, &format!("small-{offset}"))])]);
+    }
+    source
+}
+
+#[test]
+fn the_lost_end_of_an_older_record_file_is_reported() {
+    let source = three_files();
+
+    let broken = source.copy("broken");
+    break_header(&broken, "small-0");
+    assert_eq!(find(&broken).losses.len(), 1);
+    fs::remove_file(place_of(&broken, "large-1").0).unwrap();
+    assert_eq!(find(&broken).losses.len(), 1, "without the next file");
+
+    let cut = source.copy("cut");
+    let (file, position) = group_of(&cut, "small-0");
+    file.set_len(position).unwrap();
+    assert_eq!(find(&cut).losses.len(), 1);
+
+    let alone = source.copy("alone");
+    let (file, position) = group_of(&alone, "small-0");
+    file.set_len(position + BLOCK_BYTES).unwrap();
+    break_header(&alone, "small-0");
+    assert_eq!(find(&place_of(&alone, "small-0").0).losses.len(), 1);
+}
+
+#[test]
+fn a_removed_record_file_and_a_torn_last_write_are_no_loss() {
+    let source = three_files();
+    let records = source.copy("copy");
+    assert_eq!(find(&records).losses, [""; 0]);
+
+    fs::remove_file(place_of(&records, "large-1").0).unwrap();
+    assert_eq!(find(&records).losses, [""; 0]);
+
+    let (file, position) = group_of(&records, "small-2");
+    file.set_len(position + 2 * BLOCK_BYTES).unwrap();
+    break_header(&records, "small-2");
+    assert_eq!(find(&records).losses, [""; 0]);
 }
