@@ -27,6 +27,13 @@ impl Found {
     pub fn end(&self) -> u64 {
         self.position + self.bytes.len() as u64
     }
+
+    /// Whether both can be neighbours in one run.
+    pub fn goes_on_after(&self, last: &Self) -> bool {
+        self.position == last.end()
+            && self.header.base_offset == last.header.last_offset() + 1
+            && self.header.leader_epoch == last.header.leader_epoch
+    }
 }
 
 pub(super) struct IntactBatches<'a> {

@@ -16,6 +16,7 @@ pub(super) struct Outcomes {
     ranges: BTreeMap<(LeaderEpoch, i64), i64>,
     /// Whether they commit, by epoch, producer id and offset. `None` if compaction has left only the header.
     markers: BTreeMap<(LeaderEpoch, i64, i64), Option<bool>>,
+    distrusts_markers: bool,
 }
 
 impl Outcomes {
@@ -32,6 +33,11 @@ impl Outcomes {
         if batch.header.record_count > 0 || batch.header.has_producer_id() {
             self.add_range(epoch, base_offset, batch.header.last_offset() + 1);
         }
+    }
+
+    /// For batches that may be of several partitions. No transaction is decided then.
+    pub fn distrust_markers(&mut self) {
+        self.distrusts_markers = true;
     }
 
     fn add_range(&mut self, epoch: LeaderEpoch, mut start: i64, mut end: i64) {
@@ -66,6 +72,9 @@ impl Outcomes {
     pub fn is_committed(&self, header: &BatchHeader) -> Option<bool> {
         if !header.attributes.is_transactional() {
             return Some(true);
+        }
+        if self.distrusts_markers {
+            return None;
         }
 
         let BatchHeader { leader_epoch: epoch, base_offset, producer_id, .. } = *header;

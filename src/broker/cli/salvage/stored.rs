@@ -102,6 +102,12 @@ impl Stored {
 
             let end = file.end(&files);
             self.note_end(&file.path, end);
+
+            let rest = file.rest.iter().filter(|_| end != End::Intact);
+            for positions in file.contents.holes.iter().chain(rest) {
+                let read = self.add_unassigned(&file.path, positions.clone());
+                self.note_loss(&file.path, read);
+            }
         }
     }
 
@@ -147,6 +153,27 @@ impl Stored {
             is_damaged |= !partition.add_all(path, run.position, &batches);
         }
         report_damage(is_damaged)
+    }
+
+    /// Adds the intact batches of groups whose header or directory is lost. Each can be of any partition, or only the
+    /// value of a damaged record. So they never join a known partition.
+    fn add_unassigned(&mut self, path: &Rc<Path>, positions: Range<u64>) -> io::Result<()> {
+        let file = File::open(path)?;
+        let mut last: Option<(String, Found)> = None;
+        for found in IntactBatches::new(&file, positions) {
+            let name = match last.take().filter(|(_, last)| found.goes_on_after(last)) {
+                Some((name, _)) => name,
+                None if found.header.attributes.is_control() => continue,
+                None => format!("{} at byte {}, of an unknown partition", path.display(), found.position),
+            };
+
+            let partition = self.partitions.entry(name.clone()).or_default();
+            // The offsets of two partitions can fit by chance.
+            partition.outcomes.distrust_markers();
+            partition.add_all(path, found.position, &found.bytes);
+            last = Some((name, found));
+        }
+        Ok(())
     }
 
     fn add_segment(&mut self, path: &Rc<Path>) -> io::Result<()> {

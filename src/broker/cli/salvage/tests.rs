@@ -236,3 +236,44 @@ fn a_removed_record_file_and_a_torn_last_write_are_no_loss() {
     break_header(&records, "small-2");
     assert_eq!(find(&records).losses, [""; 0]);
 }
+
+#[test]
+fn batches_behind_a_broken_group_header_are_listed_apart() {
+    let source = Source::new();
+    let [first, second, third] = [0, 1, 2].map(|partition| source.create(partition));
+    source.write(vec![append(first, &[plain(0, "before")]), append(third, &[plain(0, "other")])]);
+    source.write(vec![
+        append(first, &[plain(1, "hidden"), plain(2, "too")]),
+        append(second, &[in_transaction(0, "open")]),
+        // By its offset, it could end the transaction before it.
+        append(third, &[marker(1, true)]),
+    ]);
+    source.write(vec![append(first, &[plain(3, "after")])]);
+    source.write(vec![append(first, &[plain(4, "newest")])]);
+
+    let records = source.copy("copy");
+    break_header(&records, "hidden");
+    break_header(&records, "newest");
+    let mut found = values(&find(&records));
+    found[2..].sort();
+    assert_eq!(found, ["before after", "other", "hidden too", "newest", "open?"]);
+}
+
+#[test]
+fn a_value_that_is_a_batch_joins_no_partition_behind_a_broken_group_header() {
+    let source = Source::new();
+    let orders = source.create(0);
+    let outer = builder(1, &[b"outer".to_vec(), plain(1, "inner")].concat()).build().unwrap().to_vec();
+    for batch in [plain(0, "before"), outer, plain(2, "after")] {
+        source.write(vec![append(orders, &[batch])]);
+    }
+
+    let records = source.copy("copy");
+    break_header(&records, "outer");
+    let found = values(&find(&records));
+    assert!(matches!(&found[..], [_, only] if only.starts_with("outer")), "{found:?}");
+
+    let (file, _) = group_of(&records, "outer");
+    file.write_all_at(b"wrong", place_of(&records, "outer").1).unwrap();
+    assert_eq!(values(&find(&records)), ["before after", "inner"]);
+}
