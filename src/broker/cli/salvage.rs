@@ -15,6 +15,7 @@ mod stored;
 mod target;
 #[cfg(test)]
 mod tests;
+mod truncations;
 
 use arc_swap::ArcSwap;
 use clap::Args;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use super::stored::{Stored, StoredPartition};
 use super::target::{Layout, Target};
-use super::{Connection, SalvageError, run_to_end};
+use super::{Connection, LEADER_EPOCH_HEADER, SalvageError, run_to_end};
 use crate::cli::{FAILED, print};
 use crate::tools::progress::Progress;
 use crate::types::id::uuid_text;
@@ -79,6 +79,7 @@ impl SalvageFiles {
         let mut progress = Progress::new(false);
         let mut copied = 0_u64;
         let mut left_out = 0_u64;
+        let mut forked = Vec::new();
         for (index, partition) in (0..).zip(partitions) {
             let mut records = partition.records();
             while let Some((mut record, is_committed)) = records.next()? {
@@ -91,6 +92,7 @@ impl SalvageFiles {
                 target.send(index, &record)?;
                 copied += 1;
             }
+            forked.extend(records.has_two_histories.then_some(index));
         }
         target.flush()?;
         drop(progress);
@@ -101,6 +103,12 @@ impl SalvageFiles {
             eprintln!(
                 "ottla: {left_out} records are left out, because the files do not show how their transactions ended. --undecided takes them too"
             );
+        }
+        for index in forked {
+            eprintln!(
+                "ottla: partition {index} has two histories, and both count. So deleted keys can come back. The header {LEADER_EPOCH_HEADER} tells them apart, unless their epochs are equal"
+            );
+            is_complete = false;
         }
         for (index, partition) in partitions.iter().enumerate() {
             if let Some(missing) = partition.missing() {
@@ -117,6 +125,7 @@ fn overview(stored: &Stored) -> Result<String, SalvageError> {
     for (number, (name, partition)) in (1..).zip(&stored.partitions) {
         let _ = write!(out, "{number}: {name}, offsets {} to {}", partition.start_offset(), partition.end_offset - 1);
         out.extend(partition.missing().map(|missing| format!(" ({missing})")));
+        out.extend(partition.records().has_two_histories.then_some(", two histories"));
         if let Some(id) = partition.id {
             let _ = write!(out, ", topic id {} partition {}", uuid_text(id.topic_id), id.partition);
         }

@@ -68,6 +68,12 @@ impl Outcomes {
         gaps
     }
 
+    /// In one history, a higher epoch has only higher offsets. Kafka's old message formats have the epoch -1.
+    pub fn has_two_histories(&self) -> bool {
+        let with_epoch = self.ranges.range((0, i64::MIN)..);
+        !with_epoch.flat_map(|((_, start), end)| [start, end]).is_sorted()
+    }
+
     /// `None` if that is not known.
     pub fn is_committed(&self, header: &BatchHeader) -> Option<bool> {
         if !header.attributes.is_transactional() {

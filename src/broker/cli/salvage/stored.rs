@@ -10,19 +10,23 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use super::SalvageError;
 use super::intact_batches::{Found, IntactBatches, POSSIBLE_OFFSETS};
 use super::outcomes::Outcomes;
 use super::record_files::{End, Kind, RecordFile};
 use super::records::{self, Record};
+use super::truncations::Truncations;
+use super::{LEADER_EPOCH_HEADER, SalvageError};
 use crate::protocol::record_batch::{BatchView, Batches};
 use crate::store::TRUNCATED;
 use crate::store::backup::{lacks_marked_end, spool_in};
-use crate::store::loose_file::{self, LooseFile};
-use crate::types::TopicIdPartition;
+use crate::store::loose_file::{self, LooseFile, LooseRun};
+use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// Adjacent batches are read together up to this size.
 const EXTENT_BYTES: usize = 1 << 20;
+
+/// The name in the list for the batch at an offset of a run.
+type NameOf<'a> = &'a dyn Fn(&LooseRun, i64) -> String;
 
 #[derive(Default)]
 pub(super) struct Stored {
@@ -93,10 +97,15 @@ impl Stored {
             self.note_loss(&path, read);
         }
 
+        let truncations = Truncations::in_files(&files);
         for file in &files {
+            let name_of = |run: &LooseRun, offset| match truncations.cause(file.kind, run, offset) {
+                None => format!("{folder}#{}", run.local_id.0),
+                Some(cause) => format!("{folder}#{} discarded by {cause}", run.local_id.0),
+            };
             let read = match file.kind {
-                Kind::Log(_) | Kind::Moved => self.add_record_file(folder, file),
-                Kind::Spool => self.add_spool(folder, file),
+                Kind::Log(_) | Kind::Moved => self.add_record_file(folder, file, &name_of),
+                Kind::Spool => self.add_spool(file, &name_of),
             };
             self.note_loss(&file.path, read);
 
@@ -122,7 +131,8 @@ impl Stored {
         }
     }
 
-    fn add_record_file(&mut self, folder: &str, RecordFile { path, contents, .. }: &RecordFile) -> io::Result<()> {
+    fn add_record_file(&mut self, folder: &str, file: &RecordFile, name_of: NameOf<'_>) -> io::Result<()> {
+        let RecordFile { path, contents, .. } = file;
         let file = LooseFile::open(path).map_err(io::Error::other)?;
         for (local_id, id) in &contents.created {
             self.partitions.entry(format!("{folder}#{}", local_id.0)).or_default().id = Some(*id);
@@ -130,29 +140,40 @@ impl Stored {
 
         let mut is_damaged = contents.has_holes;
         for run in &contents.runs {
-            let name = format!("{folder}#{}", run.local_id.0);
             if let Some(batches) = file.read(run) {
-                is_damaged |= !self.partitions.entry(name).or_default().add_all(path, run.position, &batches);
+                is_damaged |= !self.add_run(path, run, &batches, name_of);
             } else {
                 // In a damaged run, no checksum covers a batch's offset.
                 let offsets = run.base_offset..run.last_offset.saturating_add(1);
-                self.add_intact(&name, path, run.position..run.position + run.length_bytes as u64, offsets)?;
+                let positions = run.position..run.position + run.length_bytes as u64;
+                self.add_intact(&|offset| name_of(run, offset), path, positions, offsets)?;
                 is_damaged = true;
             }
         }
         report_damage(is_damaged)
     }
 
-    fn add_spool(&mut self, folder: &str, RecordFile { path, contents, .. }: &RecordFile) -> io::Result<()> {
+    fn add_spool(&mut self, RecordFile { path, contents, .. }: &RecordFile, name_of: NameOf<'_>) -> io::Result<()> {
         let file = File::open(path)?;
         let mut is_damaged = contents.has_holes;
         for run in &contents.runs {
-            let partition = self.partitions.entry(format!("{folder}#{}", run.local_id.0)).or_default();
             let mut batches = vec![0; run.length_bytes];
             file.read_exact_at(&mut batches, run.position)?;
-            is_damaged |= !partition.add_all(path, run.position, &batches);
+            is_damaged |= !self.add_run(path, run, &batches, name_of);
         }
         report_damage(is_damaged)
+    }
+
+    /// Returns false if one of the batches is damaged.
+    fn add_run(&mut self, path: &Rc<Path>, run: &LooseRun, batches: &[u8], name_of: NameOf<'_>) -> bool {
+        let mut is_intact = true;
+        for batch in Batches::new(batches) {
+            is_intact &= batch.is_ok_and(|batch| {
+                let partition = self.partitions.entry(name_of(run, batch.header.base_offset)).or_default();
+                partition.add(path, run.position + batch.position as u64, &batch)
+            });
+        }
+        is_intact
     }
 
     /// Adds the intact batches of groups whose header or directory is lost. Each can be of any partition, or only the
@@ -170,7 +191,7 @@ impl Stored {
             let partition = self.partitions.entry(name.clone()).or_default();
             // The offsets of two partitions can fit by chance.
             partition.outcomes.distrust_markers();
-            partition.add_all(path, found.position, &found.bytes);
+            partition.add_found(path, &found);
             last = Some((name, found));
         }
         Ok(())
@@ -180,27 +201,28 @@ impl Stored {
         let name = if is_part_of_log(path) { folder_of(path) } else { path.display().to_string() };
 
         let file_bytes = fs::metadata(path)?.len();
-        let intact_bytes = self.add_intact(&name, path, 0..file_bytes, POSSIBLE_OFFSETS)?;
+        let intact_bytes = self.add_intact(&|_| name.clone(), path, 0..file_bytes, POSSIBLE_OFFSETS)?;
         report_damage(intact_bytes != file_bytes)
     }
 
     /// Adds the intact batches at these positions that begin within `offsets`. Returns their size.
     fn add_intact(
         &mut self,
-        name: &str,
+        name_at: &dyn Fn(i64) -> String,
         path: &Rc<Path>,
         positions: Range<u64>,
         offsets: Range<i64>,
     ) -> io::Result<u64> {
         let file = File::open(path)?;
-        let add = |partition: &mut StoredPartition, found: &Found| {
-            offsets.contains(&found.header.base_offset) && partition.add_all(path, found.position, &found.bytes)
+        let mut add = |found: &Found, suffix: &str| {
+            let offset = found.header.base_offset;
+            offsets.contains(&offset)
+                && self.partitions.entry(name_at(offset) + suffix).or_default().add_found(path, found)
         };
 
         let mut intact_bytes = 0;
         let mut end_offset = offsets.start;
         let mut unframed: Vec<Stretch> = Vec::new();
-        let partition = self.partitions.entry(name.to_owned()).or_default();
         for found in IntactBatches::new(&file, positions.clone()) {
             intact_bytes += found.bytes.len() as u64;
             if !found.is_framed {
@@ -209,7 +231,7 @@ impl Stored {
             } else if let Some(last) = unframed.last_mut() {
                 // It is only as certain as the batch whose length leads to it.
                 last.positions.end = found.end();
-            } else if add(partition, &found) {
+            } else if add(&found, "") {
                 end_offset = found.header.last_offset() + 1;
             }
         }
@@ -217,13 +239,12 @@ impl Stored {
         for stretch in unframed {
             // A record's value can look like batches. So people choose those that do not clearly go on with the others.
             // The damaged batch had an offset too. Without that gap, a marker in its last header would decide a transaction.
-            let name = match stretch.positions.end == positions.end && stretch.base_offset > end_offset {
-                true => name.to_owned(),
-                false => format!("{name} behind damage, at byte {} of {}", stretch.positions.start, path.display()),
+            let suffix = match stretch.positions.end == positions.end && stretch.base_offset > end_offset {
+                true => String::new(),
+                false => format!(" behind damage, at byte {} of {}", stretch.positions.start, path.display()),
             };
-            let partition = self.partitions.entry(name).or_default();
             for found in IntactBatches::new(&file, stretch.positions) {
-                add(partition, &found);
+                add(&found, &suffix);
             }
         }
         Ok(intact_bytes)
@@ -237,13 +258,8 @@ struct Stretch {
 }
 
 impl StoredPartition {
-    /// Returns false if one of the batches is damaged.
-    fn add_all(&mut self, path: &Rc<Path>, position: u64, batches: &[u8]) -> bool {
-        let mut is_intact = true;
-        for batch in Batches::new(batches) {
-            is_intact &= batch.is_ok_and(|batch| self.add(path, position + batch.position as u64, &batch));
-        }
-        is_intact
+    fn add_found(&mut self, path: &Rc<Path>, found: &Found) -> bool {
+        BatchView::parse(&found.bytes).is_ok_and(|batch| self.add(path, found.position, &batch))
     }
 
     /// Returns false if the batch is damaged.
@@ -280,7 +296,8 @@ impl StoredPartition {
     }
 
     pub fn records(&self) -> StoredRecords<'_> {
-        StoredRecords { unread: &self.extents, outcomes: &self.outcomes, ahead: BTreeMap::new() }
+        let has_two_histories = self.outcomes.has_two_histories();
+        StoredRecords { unread: &self.extents, outcomes: &self.outcomes, ahead: BTreeMap::new(), has_two_histories }
     }
 }
 
@@ -288,7 +305,14 @@ impl StoredPartition {
 pub(super) struct StoredRecords<'a> {
     unread: &'a [Extent],
     outcomes: &'a Outcomes,
-    ahead: BTreeMap<Record, bool>,
+    ahead: BTreeMap<Record, Origin>,
+    /// From then on, the records get a header with their leader epoch.
+    pub has_two_histories: bool,
+}
+
+struct Origin {
+    leader_epoch: LeaderEpoch,
+    is_committed: bool,
 }
 
 impl StoredRecords<'_> {
@@ -300,7 +324,14 @@ impl StoredRecords<'_> {
             self.unread = rest;
             self.read(extent)?;
         }
-        Ok(self.ahead.pop_first())
+        let Some((mut record, Origin { leader_epoch, is_committed })) = self.ahead.pop_first() else { return Ok(None) };
+
+        // The epochs do not show it if a machine went back within one.
+        self.has_two_histories |= self.ahead.keys().next().is_some_and(|next| next.offset == record.offset);
+        if self.has_two_histories {
+            record.headers.push((LEADER_EPOCH_HEADER.into(), Some(leader_epoch.to_string().into())));
+        }
+        Ok(Some((record, is_committed)))
     }
 
     fn read(&mut self, extent: &Extent) -> Result<(), SalvageError> {
@@ -318,7 +349,8 @@ impl StoredRecords<'_> {
             let mut records = BTreeSet::new();
             records::add_all(&mut records, &batch)?;
             for record in records {
-                *self.ahead.entry(record).or_default() |= is_committed.is_some();
+                let origin = Origin { leader_epoch: batch.header.leader_epoch, is_committed: false };
+                self.ahead.entry(record).or_insert(origin).is_committed |= is_committed.is_some();
             }
         }
         Ok(())

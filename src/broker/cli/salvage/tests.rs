@@ -29,6 +29,10 @@ fn plain(offset: i64, value: &str) -> Vec<u8> {
     builder(offset, value.as_bytes()).build().unwrap().to_vec()
 }
 
+fn in_epoch(epoch: i32, offset: i64, value: &str) -> Vec<u8> {
+    builder(offset, value.as_bytes()).leader_epoch(epoch).build().unwrap().to_vec()
+}
+
 /// No record file has room for two of them.
 fn large(offset: i64, value: &str) -> Vec<u8> {
     plain(offset, &(value.to_owned() + &" ".repeat(FILE_BYTES * 2 / 3)))
@@ -276,4 +280,43 @@ fn a_value_that_is_a_batch_joins_no_partition_behind_a_broken_group_header() {
     let (file, _) = group_of(&records, "outer");
     file.write_all_at(b"wrong", place_of(&records, "outer").1).unwrap();
     assert_eq!(values(&find(&records)), ["before after", "inner"]);
+}
+
+#[test]
+fn a_truncated_history_is_listed_apart() {
+    let source = Source::new();
+    let filler = source.create(0);
+    let table = source.create(1);
+    let writes = [
+        append(filler, &[large(0, "large-0")]),
+        append(table, &[plain(0, "kept"), plain(1, "lost-1"), plain(2, "lost-2")]),
+        append(filler, &[large(1, "large-1")]),
+        Write::Truncate { local_id: table, end_offset: 1, state: Vec::new() },
+        append(filler, &[large(2, "large-2")]),
+        append(table, &[in_epoch(1, 1, "new")]),
+    ];
+    writes.into_iter().for_each(|write| source.write(vec![write]));
+    assert_eq!(values(&find(&source.copy("all")))[1..], ["kept new", "lost-1 lost-2"]);
+
+    let without_truncation = source.copy("without-truncation");
+    fs::remove_file(place_of(&without_truncation, "large-1").0).unwrap();
+    assert_eq!(values(&find(&without_truncation))[1..], ["kept new", "lost-1 lost-2"]);
+
+    let without_append = source.copy("without-append");
+    fs::remove_file(place_of(&without_append, "large-2").0).unwrap();
+    assert_eq!(values(&find(&without_append))[1..], ["kept", "lost-1 lost-2"]);
+}
+
+#[test]
+fn two_histories_in_an_unknown_order_get_their_epochs() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("0.0.log");
+    let salvaged = |batches: &[Vec<u8>]| {
+        put(&path, batches);
+        values(&find(&path)).concat()
+    };
+
+    assert_eq!(salvaged(&[plain(0, "kept"), plain(2, "lost"), in_epoch(1, 1, "new")]), "kept@0 new@1 lost@0");
+    assert_eq!(salvaged(&[plain(0, "kept"), plain(1, "lost"), plain(1, "new")]), "kept lost@0 new@0");
+    assert_eq!(salvaged(&[plain(0, "a"), in_epoch(-1, 1, "old"), in_epoch(1, 2, "b"), plain(0, "a")]), "a old b");
 }
