@@ -5,6 +5,7 @@
 //! credentials. So it works with any cluster, and with a copy of the bucket.
 
 mod archived;
+mod borrowed;
 pub(super) mod files;
 mod intact_batches;
 mod live;

@@ -10,6 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use super::borrowed;
 use super::intact_batches::{Found, IntactBatches, POSSIBLE_OFFSETS};
 use super::outcomes::Outcomes;
 use super::record_files::{End, Kind, RecordFile};
@@ -78,6 +79,7 @@ impl Stored {
             }
         }
         for (folder, paths) in record_files {
+            this.note_loss(Path::new(&folder), borrowed::check_given(Path::new(&folder), &files));
             this.add_folder(&folder, paths);
         }
 

@@ -320,3 +320,24 @@ fn two_histories_in_an_unknown_order_get_their_epochs() {
     assert_eq!(salvaged(&[plain(0, "kept"), plain(1, "lost"), plain(1, "new")]), "kept lost@0 new@0");
     assert_eq!(salvaged(&[plain(0, "a"), in_epoch(-1, 1, "old"), in_epoch(1, 2, "b"), plain(0, "a")]), "a old b");
 }
+
+#[test]
+fn segments_that_are_borrowed_from_kafka_are_named() {
+    let source = Source::new();
+    source.create(0);
+    let kafka = tempfile::tempdir().unwrap();
+    let path = |name: &str| kafka.path().canonicalize().unwrap().join(name);
+    put(&path("orders-0/0.log"), &[plain(0, "in Kafka's folder")]);
+    put(&path("home/kept/2.kafka"), &[plain(0, "deleted by Kafka")]);
+    fs::rename(source.copy("copy"), path("home/records")).unwrap();
+    let list = "1.kafka ../orders-0/0.log\n1.kafka-offsets ../orders-0/0.index\n2.kafka ../payments-0/0.log\n";
+    fs::write(path("home/borrowed"), list).unwrap();
+
+    let folders = ["home/records", "home/kept", "orders-0"].map(path);
+    let said = find(&folders[0]).losses.concat();
+    assert!(said.ends_with(&format!(": {} {}", folders[1].display(), folders[2].display())), "{said}");
+    assert_eq!(Stored::find(&folders).unwrap().losses, [""; 0]);
+
+    fs::remove_file(path("home/borrowed")).unwrap();
+    assert!(find(&folders[0]).losses.concat().ends_with("home/kept"));
+}
