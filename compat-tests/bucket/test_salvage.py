@@ -117,7 +117,7 @@ def test_another_cluster_salvages_what_is_left_of_a_bucket(folder):
 
 
 def test_salvage_keeps_the_layout_and_tells_of_deleted_offsets(folder):
-    with Site(folder, {"default.replication.factor": 1}, outside=1) as site:
+    with Site(folder, {"default.replication.factor": 1, "ottla.disk.full.policy": "delete"}, outside=1) as site:
         topic = site.create("orders", {}, partitions=3)
         topic.write(range(100))
         # Only now, so that all are in one object.
@@ -126,7 +126,8 @@ def test_salvage_keeps_the_layout_and_tells_of_deleted_offsets(folder):
         site.delete_records(topic, 40)
 
         says(salvage(site, "--topic", "orders"), "Found 0 records", "40 records below")
-        says(salvage(site, "--topic", "orders", "--all", "--to", "saved"), "Copied 100 records")
+        says(salvage(site, "--topic", "orders", "--all", "--to", "saved", code=1), "deletes records of other topics")
+        says(salvage(site, "--topic", "orders", "--all", "--to", "saved", "--allow-deletion"), "Copied 100 records")
         says(site.tool("topics", "--describe", "--topic", "saved"), "PartitionCount: 3", "ReplicationFactor: 2")
 
 

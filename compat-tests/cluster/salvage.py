@@ -105,9 +105,13 @@ def test_records_are_salvaged_from_a_damaged_file_without_any_index() -> None:
         aside = (data / "records").rename(node.folder / "aside")
         shutil.rmtree(data / "index")
         store(node, "repair", "--yes")
+        node.settings["ottla.disk.budget.bytes"] = 1 << 30
         cluster.restart(node)
         [number] = re.findall(r'(?m)^(\d+): .*value "committed"$', ottla_store("salvage", aside, code=1))
-        command = ("salvage", aside, "--bootstrap-server", node.bootstrap, "--to")
+        source = ("salvage", aside, "--bootstrap-server", node.bootstrap)
+        # With a budget, a full disk deletes.
+        assert "deletes records of other topics" in ottla_store(*source, "--to", "sure", "--only", number, code=1)
+        command = (*source, "--allow-deletion", "--to")
         assert "--only" in ottla_store(*command, "sure", code=1)
 
         assert "2 records are left out" in ottla_store(*command, "sure", "--only", number, code=1)

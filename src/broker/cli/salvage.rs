@@ -6,6 +6,7 @@
 
 mod archived;
 mod borrowed;
+mod disk_policy;
 pub(super) mod files;
 mod intact_batches;
 mod live;
@@ -43,6 +44,7 @@ use crate::protocol::batch_error::BatchError;
 use crate::tools::{self, Fault, progress::Progress};
 use crate::types::id::{uuid_from_text, uuid_text};
 use archived::{ArchivedPartition, ArchivedRecord};
+use disk_policy::DiskPolicy;
 use live::{LivePartition, Presence};
 use target::{Layout, Target};
 
@@ -69,6 +71,8 @@ pub struct Salvage {
     /// The topic, which the cluster does not know, was compacted. Leave out the records that a later upload lacks.
     #[arg(long, requires = "topic_id", conflicts_with = "all")]
     compacted: bool,
+    #[command(flatten)]
+    disk_policy: DiskPolicy,
 }
 
 #[derive(Args, Debug)]
@@ -197,6 +201,7 @@ impl Job<'_> {
             ));
         };
 
+        self.options.disk_policy.check(&self.client).await?;
         let count = partitions.keys().last().map_or(1, |last| last.saturating_add(1));
         let layout = Layout::of(&self.client, source, count).await?;
         let target = Target::create(&self.client, &self.properties, name, layout).await?;

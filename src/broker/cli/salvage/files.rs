@@ -5,6 +5,7 @@ use std::fmt::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use super::disk_policy::DiskPolicy;
 use super::stored::{Stored, StoredPartition};
 use super::target::{Layout, Target};
 use super::{Connection, LEADER_EPOCH_HEADER, SalvageError, run_to_end};
@@ -31,6 +32,8 @@ pub(in crate::cli) struct SalvageFiles {
     /// Also take records of transactions whose outcome the files do not show.
     #[arg(long, requires = "to")]
     undecided: bool,
+    #[command(flatten)]
+    disk_policy: DiskPolicy,
     #[command(flatten)]
     connection: Connection,
 }
@@ -72,6 +75,7 @@ impl SalvageFiles {
 
     async fn copy(&self, partitions: &[&StoredPartition], name: &str) -> Result<ExitCode, SalvageError> {
         let (properties, client) = self.connection.open("ottla-store")?;
+        self.disk_policy.check(&client).await?;
         let layout = Layout::of(&client, None, i32::try_from(partitions.len()).unwrap_or(i32::MAX)).await?;
         let target = Target::create(&client, &properties, name, layout).await?;
         eprintln!("ottla: created {name}. If the copying is interrupted, delete it and begin again");
