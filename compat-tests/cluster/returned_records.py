@@ -9,7 +9,7 @@ from disks import store
 from losses import create, write
 from nodes import Cluster, Node, eventually, pause, resume, tool
 from old_copies import reassign
-from removed_strays import until_described, until_down, until_held_up
+from removed_strays import until_described, until_down
 from replication import until_in_sync
 from runner import Schedule
 from scrubs import OFTEN, rot
@@ -247,8 +247,6 @@ def test_a_repaired_only_replica_gets_its_records_from_a_former_replica_that_is_
         check_hole_is_passed(controller)
 
         cluster.restart(dead)
-        until_held_up(controller, dead, "damaged records")
-        tool("nodes", "remove", 3, "--cancel", node=controller)
         reassign(controller, "--execute", [2, 3])
         until_served(cluster, written)
         until_copied(cluster, damaged)

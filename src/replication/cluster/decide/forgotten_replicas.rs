@@ -81,7 +81,7 @@ pub fn add(image: &MetadataImage, holder: BrokerId, copies: &[TopicIdPartition])
         }
 
         state.replicas.push(holder);
-        Some(compare_logs(*id, state, holder))
+        Some(compare_logs(*id, state, Replicas::from([holder])))
     };
     let mut records: Vec<Record> = copies.iter().filter_map(add_one).collect();
 
@@ -92,9 +92,9 @@ pub fn add(image: &MetadataImage, holder: BrokerId, copies: &[TopicIdPartition])
     Decision { records, reply: () }
 }
 
-/// Leaves the next leader to a comparison of the logs. It begins when `holder` has told what it has, even if all others
-/// have nothing.
-pub(super) fn compare_logs(id: TopicIdPartition, mut state: PartitionState, holder: BrokerId) -> Record {
+/// Leaves the next leader to a comparison of the logs. It begins when the first of `holders` has told what it has, even
+/// if all others have nothing.
+pub(super) fn compare_logs(id: TopicIdPartition, mut state: PartitionState, holders: Replicas) -> Record {
     state.isr.clear();
     state.leader = NO_LEADER;
     state.leader_epoch += 1;
@@ -102,6 +102,6 @@ pub(super) fn compare_logs(id: TopicIdPartition, mut state: PartitionState, hold
 
     let rare = state.rare.get_or_insert_default();
     rare.eligible_leader_replicas.clear();
-    rare.last_known_elr = Replicas::from([holder]);
+    rare.last_known_elr = holders;
     Record::PartitionChanged { topic_id: id.topic_id, partition: id.partition, state }
 }

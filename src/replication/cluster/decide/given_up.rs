@@ -98,5 +98,5 @@ fn go_on_from_strays(
     replicas.extend(others.take(factor.saturating_sub(holders.len())));
 
     let state = PartitionState { replicas, rare: None, ..state.clone() };
-    forgotten_replicas::compare_logs(id, state, holders[0])
+    forgotten_replicas::compare_logs(id, state, holders.clone())
 }

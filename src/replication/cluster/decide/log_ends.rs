@@ -80,9 +80,11 @@ fn last_leader(state: &PartitionState) -> Option<BrokerId> {
     rare.last_known_elr.first().copied().filter(|_| is_in_doubt)
 }
 
-/// As [`last_leader`], but `None` until the first election after a restore: then that broker may never have led.
+/// As [`last_leader`], but `None` until the first election after a restore: then that broker may never have led. The same
+/// holds if the list has several brokers, which are former replicas (`given_up.rs`).
 fn known_last_leader(image: &MetadataImage, id: &TopicIdPartition, state: &PartitionState) -> Option<BrokerId> {
-    last_leader(state).filter(|_| !(image.was_restored_after(-1) && image.awaits_resumption(id)))
+    let is_alone = state.rare.as_ref().is_some_and(|rare| rare.last_known_elr.len() == 1);
+    last_leader(state).filter(|_| is_alone && !(image.was_restored_after(-1) && image.awaits_resumption(id)))
 }
 
 /// What the brokers have told the quorum's leader.

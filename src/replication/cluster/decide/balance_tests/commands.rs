@@ -156,6 +156,27 @@ fn a_partition_of_a_dead_broker_goes_on_from_the_longest_former_replica() {
 }
 
 #[test]
+fn the_former_replica_with_the_lower_id_does_not_pass_for_the_last_leader() {
+    let mut model = Model::new(1, 4);
+    let id = model.assign_topic(1, &[4], GB);
+    model.kill_for_good(4);
+    for broker in [2, 3] {
+        model.strays.insert(broker, model.report(broker, &[(id, Doubt::NoLeader)]));
+    }
+    model.command(NodesChange::Remove { id: 4, consent: LOSE });
+    let state = model.image.partition(&id).unwrap();
+
+    // Broker 2 has a tail that a later leader has discarded.
+    let mut ends = LogEnds::default();
+    for (broker, last, committed) in [(2, (0, 30), 10), (3, (1, 20), 20)] {
+        let leader_epoch = state.leader_epoch;
+        let end = ReplicaEnd { id, leader_epoch, last: Some(last), is_synced: true, gap: None, committed };
+        ends.note(broker, model.image.broker(broker).unwrap().epoch, &[end]);
+    }
+    assert_eq!(ends.best(&model.image, &id, state), Some(3));
+}
+
+#[test]
 fn a_running_broker_is_removed_only_after_its_own_process_has_reported_no_last_copy() {
     let mut model = Model::new(1, 2);
     assert_eq!(model.remove(2, NOTHING), "");
