@@ -55,7 +55,8 @@ pub(super) fn is_named(settings: &Settings) -> Result<bool, ConfigError> {
     let host_name = host_name();
     let usual = in_volume(image, &mounts, &host_name, is_writable);
     // Also under Apache's rules, because cp-kafka in KRaft mode has the same variables.
-    if let Some(earlier) = used_before(settings, &host_name, User::AnyCommand)?
+    if !is_any_used(folders_in(given))?
+        && let Some(earlier) = used_before(settings, &host_name, User::AnyCommand)?
         && leaves_behind(given, &earlier, own_id(settings))?
     {
         let earlier = earlier.display();
@@ -77,13 +78,16 @@ pub(super) fn is_named(settings: &Settings) -> Result<bool, ConfigError> {
 
 /// Whether the broker would start empty in the folders that `log.dir` gives, although `earlier` has its records.
 pub(super) fn leaves_behind(given: &str, earlier: &Path, own_id: Option<i32>) -> Result<bool, ConfigError> {
-    let is_used = is_any_used(given.split(',').map(|folder| Path::new(folder.trim())))?;
-    Ok(!is_used && has_id(earlier, own_id) != Some(false))
+    Ok(!is_any_used(folders_in(given))? && has_id(earlier, own_id) != Some(false))
+}
+
+fn folders_in(list: &str) -> impl Iterator<Item = &Path> {
+    list.split(',').map(|folder| Path::new(folder.trim()))
 }
 
 /// Whether the image's usual folder is a better place for the records than those that `log.dir` gives.
 fn is_hidden_by(given: &str, usual: &Path, mounts: &Mounts) -> Result<bool, ConfigError> {
-    let folders = || given.split(',').map(|folder| Path::new(folder.trim()));
+    let folders = || folders_in(given);
     if folders().any(|folder| folder == usual) || is_any_used(folders())? {
         return Ok(false);
     }
