@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from confluent_kafka import Producer
 from damage import record_files, values
 from disks import store
-from losses import create, write
+from losses import RECORDS, create, log_dirs, write
 from nodes import Cluster, Node, eventually, pause, resume, tool
 from old_copies import reassign
 from removed_strays import until_described, until_down
@@ -15,7 +15,7 @@ from runner import Schedule
 from scrubs import OFTEN, rot
 
 # Node 3 must be down soon after its kill.
-SETTINGS = OFTEN | {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}
+SETTINGS = OFTEN | {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500, "log.cleaner.backoff.ms": 100}
 MENDED = "has all records again"
 COPIED = "that a repair had given up"
 
@@ -32,16 +32,22 @@ def transact(controller: Node) -> None:
     eventually("the last marker is there", lambda: "is-committed" in values(controller), 30)
 
 
+def write_with_keys(node: Node, topic: str, name: str) -> None:
+    lines = "".join(f"{name}-{number}\t{name}-{number}\n" for number in range(RECORDS))
+    tool("console-producer", "--topic", topic, "--property", "parse.key=true", node=node, given=lines)
+
+
 @contextlib.contextmanager
-def last_copy_on_a_dead_node(has_transactions: bool = False) -> Iterator[tuple[Cluster, list[str]]]:
+def last_copy_on_a_dead_node(has_transactions: bool = False, is_compacted: bool = False) -> Iterator[tuple[Cluster, list[str]]]:
     """Also gives what was written."""
     with Cluster(voters=1, outside=2, settings=SETTINGS) as cluster:
         controller, damaged, dead = cluster.nodes.values()
-        create(controller, "records", "2:3")
-        write(controller, "records", "old")
+        create(controller, "records", "2:3", *(["--config", "cleanup.policy=compact"] if is_compacted else []))
+        send = write_with_keys if is_compacted else write
+        send(controller, "records", "old")
         if has_transactions:
             transact(controller)
-        write(controller, "records", "new")
+        send(controller, "records", "new")
         written = values(controller)
 
         # After a clean stop, the damage cannot pass for a torn last write.
@@ -252,3 +258,52 @@ def test_a_repaired_only_replica_gets_its_records_from_a_former_replica_that_is_
         until_copied(cluster, damaged)
         until_in_sync(cluster, 2, "records")
         check_served_without_node_3(cluster, written)
+
+
+def give_up_compacted_records(cluster: Cluster) -> None:
+    controller = cluster.nodes[1]
+    unregister(cluster)
+    reassign(controller, "--execute", [2])
+    until_described(controller, r"\tReplicas: 2\t")
+    repair(cluster)
+    check_hole_is_passed(controller)
+
+
+@Schedule(seconds=20)
+def test_a_copy_of_a_compacted_log_gets_the_records_of_its_hole() -> None:
+    with last_copy_on_a_dead_node(is_compacted=True) as (cluster, written):
+        controller, _, dead = cluster.nodes.values()
+        give_up_compacted_records(cluster)
+        reassign(controller, "--execute", [1])
+        until_described(controller, r"\tReplicas: 1\t")
+
+        cluster.restart(dead)
+        reassign(controller, "--execute", [1, 3])
+        until_copied(cluster, controller)
+        until_in_sync(cluster, 2, "records")
+        check_served_without_node_3(cluster, written)
+
+
+@Schedule(seconds=20)
+def test_a_compacted_log_that_is_copied_anew_saves_the_records_of_a_hole_for_good() -> None:
+    with last_copy_on_a_dead_node(is_compacted=True) as (cluster, _):
+        controller, damaged, dead = cluster.nodes.values()
+        give_up_compacted_records(cluster)
+        purges = "segment.ms=1,min.cleanable.dirty.ratio=0,delete.retention.ms=1"
+        tool("configs", "--alter", "--topic", "records", "--add-config", purges, node=controller)
+        producer = Producer({"bootstrap.servers": controller.bootstrap, "log_level": 0})
+        producer.produce("records", None, key="new-17")
+
+        def is_tombstone_gone() -> bool:
+            producer.produce("records", "value", key="filler")
+            assert producer.flush(60) == 0
+            options = ("--topic", "records", "--partition", 0, "--offset", 0, "--property", "print.key=true", "--timeout-ms", 1000)
+            said = tool("console-consumer", *options, node=damaged, check=False)
+            return "filler" in said and "new-17\t" not in said
+
+        eventually("the tombstone is gone", is_tombstone_gone, 60)
+        cluster.restart(dead)
+        reassign(controller, "--execute", [2, 3])
+        until_in_sync(cluster, 2, "records")
+        [saved] = log_dirs(dead)[0].glob("truncated/records-0/*.committed.log")
+        assert b"old-17" in saved.read_bytes() and "new-17" not in values(controller)

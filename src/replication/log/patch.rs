@@ -88,6 +88,7 @@ pub struct Patch {
     added_bytes: usize,
     has_new_markers: bool,
     has_dropped: bool,
+    has_kept_in_holes: bool,
     truncations: usize,
 }
 
@@ -163,6 +164,7 @@ impl PartitionLog {
             added_bytes: 0,
             has_new_markers: false,
             has_dropped: false,
+            has_kept_in_holes: false,
             is_refill: false,
             source: Source::Uncompared,
             is_source_partial: false,

@@ -22,6 +22,7 @@ use uuid::Uuid;
 use self::checks::{Check, NEXT_SLICE};
 use super::followers::LEADER_WENT_BACK;
 use super::gap_causes::{self, GapCauses};
+use super::holes;
 use super::leaders::{LeaderConnection, LeaderError};
 use super::partition::{LeaderLog, Location, Partition, ReplicaError};
 use super::replicator::Replicator;
@@ -486,6 +487,9 @@ impl Session {
                 self.has_checks |= followed.refuse_truncation(&data, replicator);
             }
             followed.note_answer(&data);
+            if holes::are_announced_in(&data) {
+                followed.partition.note_leader_has_holes();
+            }
             let mut records = data.records.take().filter(|records| !records.is_empty() && data.error_code == 0);
             if followed.has_gap || followed.check != Check::Passed {
                 records = None;
@@ -622,9 +626,15 @@ impl Followed {
     fn meets_unexplained_gap(&self, data: &PartitionData) -> bool {
         let Some(records) = data.records.as_ref().filter(|records| !records.is_empty()) else { return false };
         let is_taken = data.error_code == 0 && !self.has_gap && self.check == Check::Passed;
+        let end_of_gaps = || gap_causes::end_of_gaps(records, self.asked_from);
+        if holes::are_announced_in(data) && self.partition.is_or_was_compacted() {
+            // The leader may have given up more since its last answer.
+            return is_taken && end_of_gaps().is_some();
+        }
+
         // The leader may have compacted further since its last answer.
         let explained_end = self.gap_causes.as_ref().map(|causes| causes.holes_from);
-        is_taken && gap_causes::end_of_gaps(records, self.asked_from) > explained_end
+        is_taken && end_of_gaps() > explained_end && !self.partition.config().cleanup_compact
     }
 
     fn append(&self, records: &Bytes, replicator: &Replicator) -> Result<OffsetWait, ReplicaError> {

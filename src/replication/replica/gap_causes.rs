@@ -1,5 +1,6 @@
 //! Before a follower copies a gap, it asks its leader where that comes from. Records may have been compacted away, or a
-//! repair may have given them up. The metadata cannot tell: it may be from a backup, or the compaction has ended under 0.2.0.
+//! repair may have given them up. The metadata cannot tell: it may be from a backup, or the compaction has ended under
+//! 0.2.0. In a compacted topic, it asks only a leader that announces holes (`holes.rs`).
 
 use serde::{Deserialize, Serialize};
 use std::ops::Range;

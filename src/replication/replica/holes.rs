@@ -2,6 +2,7 @@
 //! such a hole from a gap of compaction. And whoever drops an old log must know that it is not the last copy of one.
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::fetch_response::PartitionData;
 use serde::{Deserialize, Serialize};
 
 use super::ReplicaManager;
@@ -10,6 +11,14 @@ use crate::client::calls::{AnsweredBy, Call, Needs, Tag};
 use crate::cluster::ApiError;
 use crate::types::TopicIdPartition;
 use crate::types::blocking::may_block;
+
+/// A leader with holes puts this among the aborted transactions for a follower, which has no other use for that list.
+/// So the followers of all other partitions need not ask.
+pub const HAS_HOLES: (i64, i64) = (-1, -1);
+
+pub(super) fn are_announced_in(data: &PartitionData) -> bool {
+    data.aborted_transactions.iter().flatten().any(|one| (one.producer_id.0, one.first_offset) == HAS_HOLES)
+}
 
 #[derive(Serialize, Deserialize)]
 pub struct AskHoles {

@@ -550,7 +550,9 @@ impl ReplicaManager {
         creating.remove(id);
         let gone = self.partitions.write().remove(id);
         if let Some(partition) = gone {
-            let must_wait = self.may_get_back(image, id) || self.needs_scrub(image, &partition);
+            let must_wait = self.may_get_back(image, id)
+                || self.needs_scrub(image, &partition)
+                || self.must_ask_for_holes(image, &partition);
             if strays::may_delete_at_once(image, &partition) && !must_wait {
                 changes.gone.push(partition);
             } else {

@@ -304,6 +304,8 @@ pub struct Partition {
     acks_1_end: AtomicI64,
     /// Whether the quorum may make this replica leader, because it should have all records.
     is_counted_on: AtomicBool,
+    /// Whether any leader has announced holes (`../holes.rs`).
+    leader_has_holes: AtomicBool,
     /// Committed records of the leader epochs below this one may be lost.
     rewound_in: AtomicI32,
     /// The same, but a power failure of all replicas counts too.
@@ -413,6 +415,7 @@ impl Partition {
             complete_elr_in: AtomicI32::new(-1),
             acks_1_end: AtomicI64::new(0),
             is_counted_on: AtomicBool::new(true),
+            leader_has_holes: AtomicBool::new(false),
             rewound_in: AtomicI32::new(0),
             last_lost_tail: AtomicI32::new(0),
             is_registered: AtomicBool::new(true),

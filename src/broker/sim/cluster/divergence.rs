@@ -289,7 +289,7 @@ pub(super) fn compacted_with_policy(policy: &str) -> Arc<TopicConfig> {
     TopicConfig::resolve(&defaults, &overrides).expect("valid overrides")
 }
 
-async fn set_outdated_replica_policy(world: &World, policy: &str) {
+pub(super) async fn set_outdated_replica_policy(world: &World, policy: &str) {
     for id in BROKERS {
         replica(world, id).set_config(compacted_with_policy(policy));
     }

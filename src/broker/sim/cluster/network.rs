@@ -317,7 +317,12 @@ fn read(
     let log = partition.log();
     let data =
         PartitionData::default().with_partition_index(wanted.partition).with_log_start_offset(partition.start_offset());
-    let data = data.with_high_watermark(partition.high_watermark());
+    let mut data = data.with_high_watermark(partition.high_watermark());
+    if partition.has_holes_to_announce() {
+        let (producer_id, first_offset) = holes::HAS_HOLES;
+        let mark = AbortedTransaction::default().with_producer_id(producer_id.into()).with_first_offset(first_offset);
+        data.aborted_transactions = Some(vec![mark]);
+    }
     Ok(match location {
         Location::Continues => {
             let range = ReadRange {

@@ -44,6 +44,7 @@ impl Patch {
             let base_offset = own.header.base_offset;
             let other = others.get(&base_offset);
             if other.is_none_or(Batch::is_stand_in) && self.source_holes.contains(&own.header.last_offset()) {
+                self.has_kept_in_holes = true;
                 continue;
             }
 
@@ -55,6 +56,11 @@ impl Patch {
             };
         }
         Ok((end_offset > offsets.start).then_some(end_offset))
+    }
+
+    /// Whether [`Self::compact_like`] has kept a batch only because of [`Self::source_holes`].
+    pub fn has_kept_in_holes(&self) -> bool {
+        self.has_kept_in_holes
     }
 
     /// After [`Self::compact_like`]: adds the tombstones that only the other replica has, without the values beside them.

@@ -41,6 +41,7 @@ use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::peers::brokers::Brokers;
 use crate::replica::holes::AskHoles;
+use crate::replica::partition::GivenUp;
 use crate::replica::scrub::{Scrub, Scrubbed};
 use crate::store::{Durability, Health, LocalId, PartitionRow, StateRow, StoreError, Write};
 use crate::types::{BrokerId, TopicIdPartition};
@@ -292,6 +293,11 @@ impl ReplicaManager {
         has_records && !partition.is_handed_over() && self.lone_leader(image, &partition.id()).is_some()
     }
 
+    /// For a replica that the image has just taken from this broker: whether it must pass [`Self::fills_no_hole`].
+    pub(super) fn must_ask_for_holes(&self, image: &MetadataImage, partition: &Partition) -> bool {
+        self.brokers.get().is_some() && image.partition(&partition.id()).is_some() && partition.may_fill_holes()
+    }
+
     /// Whether the bucket and the leader have the stray's records now.
     async fn has_other_copy(&self, image: &MetadataImage, found: &Found) -> bool {
         let id = &found.row.id;
@@ -318,7 +324,7 @@ impl ReplicaManager {
 
     /// While this broker was away, a repair may have given up records that the stray has.
     async fn fills_no_hole(&self, image: &MetadataImage, found: &Found) -> bool {
-        let PartitionRow { id, log_start_offset, log_end_offset, .. } = found.row;
+        let PartitionRow { id, local_id, log_start_offset, log_end_offset, .. } = found.row;
         let (Some(brokers), Some(state)) = (self.brokers.get(), image.partition(&id)) else { return true };
         if !brokers.cluster.image().is_active(state.leader) {
             return false;
@@ -334,11 +340,13 @@ impl ReplicaManager {
             }
         };
         let offsets = log_start_offset..log_end_offset;
-        // A new replica that has copied the hole is not asked before it is in sync.
-        let own_holes = found.suspended.as_ref().and_then(|partition| partition.holes().ok()?);
         let fills_hole = holes.is_some_and(|holes| {
-            let has_copied = own_holes.is_some_and(|own| own.overlaps(&holes.offsets));
-            !has_copied && holes.may_be_filled_by(self.options.broker_id, &offsets)
+            let rows = self.options.stores.get(found.store).and_then(|store| rows::read(&**store, local_id).ok());
+            holes.may_be_filled_by(
+                self.options.broker_id,
+                &offsets,
+                rows.as_ref().and_then(GivenUp::stored_in).as_ref(),
+            )
         });
         if fills_hole {
             self.change_checks(&id, |checks| checks.is_leader_damaged = true);

@@ -13,10 +13,11 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use std::ops::Range;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::transaction_list::{aborted_in, open_in};
 use super::{Attempt, WHOLE_LOG_ONLY};
+use crate::config::outdated_replica::OutdatedReplicaPolicy;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, Patch};
 use crate::replica::partition::GivenUp;
@@ -155,8 +156,7 @@ impl Attempt<'_> {
     async fn compact_like(&mut self, source: BrokerId, end_offset: i64) -> Result<bool, LogError> {
         let log = self.partition.log();
         let Some(holes) = self.holes_of(source).await else { return Ok(false) };
-        let source_holes =
-            holes.filter(|holes| self.may_have_records_of(holes, source)).map_or(0..0, |holes| holes.offsets);
+        let (source_holes, needs_decision) = self.offsets_to_keep(holes, source);
 
         let mut offset = log.start_offset();
         while offset < end_offset {
@@ -186,6 +186,12 @@ impl Attempt<'_> {
                 }
             }
 
+            if needs_decision && patch.has_kept_in_holes() {
+                if self.partition.note_declined() {
+                    error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?source_holes, source, "only this replica has records that a repair has given up, but it has lost tombstones, so deleted keys may be among them. Set ottla.outdated.replica.policy for the topic or for all brokers: copy gives them to the others, and ignore drops them");
+                }
+                return Ok(false);
+            }
             if patch.is_mending() {
                 self.note_missing_markers(patch.offsets.clone()).await?;
             }
@@ -196,11 +202,26 @@ impl Attempt<'_> {
         Ok(true)
     }
 
-    /// Whether the source has yet to ask this replica about its holes, or one that has filled the holes here.
-    fn may_have_records_of(&self, holes: &GivenUp, source: BrokerId) -> bool {
+    /// Where this log may have the records that the source has given up, and whether a person must decide about them.
+    /// That is so if this log has lost tombstones itself: nothing tells its deleted values from the last copies.
+    fn offsets_to_keep(&self, holes: Option<GivenUp>, source: BrokerId) -> (Range<i64>, bool) {
+        let Some(holes) = holes else { return (0..0, false) };
+        let in_progress = self.partition.damage().newcomers_in_progress;
+        if !holes.asked.contains(&self.replicator.replicas.broker_id()) {
+            let has_lost_tombstones = self.partition.awaits_comparison() && in_progress.is_empty();
+            return match OutdatedReplicaPolicy::of(&self.partition.config()) {
+                _ if !has_lost_tombstones => (holes.offsets, false),
+                OutdatedReplicaPolicy::Wait => (holes.offsets, true),
+                OutdatedReplicaPolicy::Copy => (holes.offsets, false),
+                OutdatedReplicaPolicy::Ignore => (0..0, false),
+            };
+        }
+
+        // The source may not have asked the replicas yet that have filled the holes here.
         let asked_here = self.partition.given_up().map(|own| own.asked).unwrap_or_default();
-        let mut origins = asked_here.into_iter().chain([self.replicator.replicas.broker_id()]);
-        origins.any(|origin| origin != source && !holes.asked.contains(&origin))
+        let mut origins = asked_here.into_iter().chain(in_progress);
+        let has_more = origins.any(|origin| origin != source && !holes.asked.contains(&origin));
+        (if has_more { holes.offsets } else { 0..0 }, false)
     }
 
     /// `None` if the replica is silent, or may lack records for another reason than compaction.

@@ -66,7 +66,10 @@ impl Attempt<'_> {
         if crate::sim::old_bugs::OldBug::ForgottenHoles.is_back() {
             return Ok(true);
         }
-        let Some(from_offset) = patch.first_missing(patch.offsets.start) else { return Ok(true) };
+        let first_missing = patch.first_missing(patch.offsets.start);
+        let Some(from_offset) = first_missing.filter(|_| self.partition.takes_returned_records()) else {
+            return Ok(true);
+        };
         let answered = || answers.iter().filter(|(_, answer)| *answer != Answer::Silent);
         let asked = answered().map(|(id, _)| *id).collect();
         let mut holes = GivenUp { offsets: from_offset..patch.offsets.end, asked, may_hide_epochs: false };
@@ -108,7 +111,7 @@ impl Attempt<'_> {
 
     pub(super) async fn store_copied_holes(&self) -> Result<(), LogError> {
         let copied = self.partition.copied_holes();
-        let Some(joined) = copied.iter().cloned().reduce(|all, one| all.join(Some(&one))) else { return Ok(()) };
+        let Some(joined) = GivenUp::join_all(copied.iter().cloned()) else { return Ok(()) };
         let given_up = joined.join(self.partition.given_up().as_ref());
 
         // Their rows may still be queued. One change replaces them, so a crash leaves either them or the joined row.
@@ -128,10 +131,19 @@ impl Attempt<'_> {
 
     pub(super) async fn ask_newcomers(&mut self) -> Result<(), ReplicaError> {
         let Some(mut given_up) = self.partition.given_up() else { return Ok(()) };
+        if !self.partition.takes_returned_records() {
+            self.partition.set_given_up(None);
+            return Ok(());
+        }
 
         // Each attempt that fails for lack of room could make readers wait for markers.
         if self.partition.log().place().store.health() != Health::Writable {
             return Ok(());
+        }
+
+        // What such a one has given may be deleted values. The comparison drops them.
+        for gone in self.partition.damage().newcomers_in_progress.into_iter().filter(|id| !self.others.contains(id)) {
+            self.partition.set_in_progress(gone, false);
         }
 
         let own_id = self.replicator.replicas.broker_id();
@@ -141,10 +153,7 @@ impl Attempt<'_> {
                 break;
             }
             let is_due = !given_up.asked.contains(&source) && are_in_sync(&self.state, own_id, source);
-            if is_due && self.fill_holes(source, &given_up).await? {
-                if self.is_compacted {
-                    self.plan_comparison_beside_readers(given_up.offsets.end).await?;
-                }
+            if is_due && self.ask_newcomer(source, &given_up).await? {
                 given_up.asked.insert(source);
                 self.store_given_up(given_up.clone()).await?;
             }
@@ -153,13 +162,37 @@ impl Attempt<'_> {
     }
 
     /// Returns false if this replica must be asked again.
-    async fn fill_holes(&mut self, source: BrokerId, given_up: &GivenUp) -> Result<bool, ReplicaError> {
+    async fn ask_newcomer(&mut self, source: BrokerId, given_up: &GivenUp) -> Result<bool, ReplicaError> {
+        let partition = self.partition;
+        if !partition.damage().newcomers_in_progress.contains(&source) {
+            let Some(has_copied) = self.fill_holes(source, given_up).await? else { return Ok(false) };
+            if self.is_compacted {
+                self.plan_comparison_beside_readers(given_up.offsets.end).await?;
+            }
+            if !has_copied {
+                return Ok(true);
+            }
+            partition.set_in_progress(source, true);
+        }
+
+        // People take the next line for the sign that the newcomer may go.
+        if self.is_compacted && !partition.is_mended() {
+            return Ok(false);
+        }
+        partition.set_in_progress(source, false);
+        warn!(topic = %partition.topic(), partition = partition.id().partition, offsets = ?given_up.offsets, source, "copied records from another replica that a repair had given up. Consumers that have passed these offsets have missed them");
+        Ok(true)
+    }
+
+    /// Returns whether the source had any of the records. `None` if it has not sent all.
+    async fn fill_holes(&mut self, source: BrokerId, given_up: &GivenUp) -> Result<Option<bool>, ReplicaError> {
         let (partition, log) = (self.partition, self.partition.log());
         let mut unread = given_up.offsets.start.max(log.start_offset())..given_up.offsets.end.min(log.end_offset());
         if !unread.is_empty() && !self.is_stable(source, unread.end - 1).await {
-            return Ok(false);
+            return Ok(None);
         }
 
+        let mut has_copied = false;
         while !unread.is_empty() {
             let mut patch = log.begin_patch(unread.clone(), PATCH_RUNS).await?;
             if let Some(error) = &patch.damage {
@@ -175,7 +208,7 @@ impl Attempt<'_> {
             if !self.prepare_for_old_values(source, &patch).await?
                 || self.copy(source, &mut patch, Undecided::Wait).await? == Answer::Silent
             {
-                return Ok(false);
+                return Ok(None);
             }
             let offsets = patch.offsets.clone();
             unread.start = offsets.end;
@@ -193,11 +226,11 @@ impl Attempt<'_> {
                 false => patch.apply(log).await?,
             };
             if !is_applied {
-                return Ok(false);
+                return Ok(None);
             }
-            warn!(topic = %partition.topic(), partition = partition.id().partition, ?offsets, source, "copied records from another replica that a repair had given up. Consumers that have passed these offsets have missed them");
+            has_copied = true;
         }
-        Ok(true)
+        Ok(Some(has_copied))
     }
 
     /// If tombstones behind the patch are gone here, they must follow from the source. Returns false if it may lack them.

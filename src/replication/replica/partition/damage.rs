@@ -62,6 +62,8 @@ pub struct Damage {
     pub(super) given_up: Option<GivenUp>,
     /// Such holes that came from the leader, until the mender has added them to those.
     pub(super) copied_holes: Vec<GivenUp>,
+    /// The newcomers whose values this compacted log has taken, until it has their tombstones too.
+    pub newcomers_in_progress: Vec<BrokerId>,
     /// Whether a repair has cut records out. Unlike damaged ones, they are missing without an error.
     pub has_holes: bool,
     /// What [`rows::LACKS_ABORTS`] says. Readers before a hole wait too.
@@ -603,7 +605,7 @@ impl Partition {
             if damage.gap().is_none() {
                 damage.follows_replicas.clear();
                 if damage.lost.is_empty() {
-                    damage.has_declined = false;
+                    damage.has_declined &= damage.awaits_comparison;
                     damage.lagging_sources.clear();
                 }
             }

@@ -5,6 +5,7 @@ use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use tracing::warn;
 
 use super::{LeaderLog, Partition, rows};
@@ -17,6 +18,7 @@ use crate::replica::holes::AskHoles;
 use crate::replica::leaders::Leaders;
 use crate::store::StateRow;
 use crate::types::BrokerId;
+use crate::types::topic_name::{SCHEMAS_TOPIC, is_internal};
 
 /// The value of [`rows::GIVEN_UP`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,9 +47,20 @@ impl GivenUp {
         self.offsets.start < offsets.end && offsets.start < self.offsets.end
     }
 
-    /// Whether a log with these offsets on this broker may have the missing records.
-    pub fn may_be_filled_by(&self, broker: BrokerId, offsets: &Range<i64>) -> bool {
-        self.overlaps(offsets) && !self.asked.contains(&broker)
+    /// Whether a log with these offsets and holes on this broker may have the missing records. A new replica has copied
+    /// the holes, but is not asked before it is in sync.
+    pub fn may_be_filled_by(&self, broker: BrokerId, offsets: &Range<i64>, its_holes: Option<&Self>) -> bool {
+        let common = self.offsets.start.max(offsets.start)..self.offsets.end.min(offsets.end);
+        let lacks_all = its_holes.is_some_and(|its| its.offsets.start <= common.start && common.end <= its.offsets.end);
+        !common.is_empty() && !lacks_all && !self.asked.contains(&broker)
+    }
+
+    pub(in crate::replica) fn stored_in(rows: &rows::Rows) -> Option<Self> {
+        Self::join_all(rows.suffixes(rows::COPIED_HOLES).chain(rows.bytes(rows::GIVEN_UP)).filter_map(Self::parse))
+    }
+
+    pub fn join_all(all: impl IntoIterator<Item = Self>) -> Option<Self> {
+        all.into_iter().reduce(|joined, one| joined.join(Some(&one)))
     }
 
     pub fn row(&self) -> StateRow {
@@ -117,17 +130,49 @@ impl Partition {
 
     /// All that this log goes on without, also if it is the only replica. Blocks.
     pub(in crate::replica) fn holes(&self) -> Result<Option<GivenUp>, LogError> {
+        if !self.takes_returned_records() {
+            return Ok(None);
+        }
+
         // These come first, because the mender forgets them after it has stored them.
         let copied = self.copied_holes();
         let place = self.log.place();
         let rows = rows::read(&*place.store, place.local_id)?;
 
-        let stored = rows.suffixes(rows::COPIED_HOLES).filter_map(GivenUp::parse).chain(self.given_up_in(&rows));
-        let holes = stored.chain(copied).reduce(|all, one| all.join(Some(&one)));
+        let holes =
+            GivenUp::join_all(copied.into_iter().chain(GivenUp::stored_in(&rows)).chain(self.given_up_in(&rows)));
         Ok(holes.filter(|holes| holes.offsets.end > self.log.start_offset()))
     }
 
-    fn is_or_was_compacted(&self) -> bool {
+    /// A coordinator or the registry would not notice them, and may have given their keys another meaning since.
+    pub(in crate::replica) fn takes_returned_records(&self) -> bool {
+        !is_internal(self.topic()) && **self.topic() != *SCHEMAS_TOPIC
+    }
+
+    /// Ask after the read for a follower.
+    pub fn has_holes_to_announce(&self) -> bool {
+        self.look_at_damage(|damage| damage.given_up.is_some() || !damage.copied_holes.is_empty())
+    }
+
+    pub(in crate::replica) fn note_leader_has_holes(&self) {
+        self.leader_has_holes.store(true, Ordering::Release);
+    }
+
+    /// Whether this log must stay until the leader has said that it has given up none of its records. A replica that is
+    /// out of sync may not have heard from a leader yet.
+    pub(in crate::replica) fn may_fill_holes(&self) -> bool {
+        let has_records = self.log.start_offset() < self.log.end_offset();
+        has_records && (self.leader_has_holes.load(Ordering::Acquire) || !self.is_counted_on.load(Ordering::Acquire))
+    }
+
+    pub(in crate::replica) fn set_in_progress(&self, newcomer: BrokerId, is_in_progress: bool) {
+        self.change_damage(|damage| {
+            damage.newcomers_in_progress.retain(|other| *other != newcomer);
+            damage.newcomers_in_progress.extend(is_in_progress.then_some(newcomer));
+        });
+    }
+
+    pub(in crate::replica) fn is_or_was_compacted(&self) -> bool {
         let config = self.config.load();
         config.cleanup_compact || config.was_compacted
     }
@@ -156,18 +201,11 @@ impl Partition {
     pub(in crate::replica) fn gap_causes(&self) -> Result<GapCauses, LogError> {
         let (compacted_end, purged_end) = (self.log.compacted_end()?, self.log.purged_end()?);
         // Each copied gap raises the purged end, so only these notes show that one is a hole.
-        let holes = self.look_at_damage(|damage| {
-            damage.given_up.iter().chain(&damage.copied_holes).cloned().reduce(|all, one| all.join(Some(&one)))
-        });
+        let holes = self
+            .look_at_damage(|damage| GivenUp::join_all(damage.given_up.iter().chain(&damage.copied_holes).cloned()));
         let first_hole = holes.as_ref().map_or(i64::MAX, |holes| holes.offsets.start);
-        let mut holes_from = purged_end.min(first_hole).max(compacted_end);
-
-        let mut compacted_holes = None;
-        if self.is_or_was_compacted() {
-            // The follower asks again there, because the mender may still give these records up.
-            holes_from = holes_from.min(self.gap().unwrap_or(i64::MAX));
-            compacted_holes = self.holes()?;
-        }
+        let holes_from = purged_end.min(first_hole).max(compacted_end);
+        let compacted_holes = if self.is_or_was_compacted() { self.holes()? } else { None };
 
         let known = holes.filter(|holes| !holes.may_hide_epochs);
         let epochs_in_holes = known.map(|holes| self.epoch_starts(holes.offsets)).transpose()?;
@@ -193,7 +231,8 @@ impl Partition {
         let Some(leaders) = leaders.filter(|_| is_copied_anew) else { return Ok(false) };
 
         let holes = ask_leader::ask(leaders, self, &AskHoles { id: self.id() }).await?.flatten();
-        Ok(holes.is_some_and(|holes| holes.may_be_filled_by(self.broker_id, &offsets)))
+        let own_holes = self.holes()?;
+        Ok(holes.is_some_and(|holes| holes.may_be_filled_by(self.broker_id, &offsets, own_holes.as_ref())))
     }
 
     /// A follower copies the holes that its leader has given up. Call it before the append.
@@ -302,6 +341,18 @@ mod tests {
             assert_eq!(partition.copied_holes(), []);
             assert_eq!(partition.gap_causes(), Ok(GapCauses { purged_end, holes_from: 11, ..GapCauses::UNKNOWN }));
         }
+    }
+
+    #[test]
+    fn only_a_log_that_was_not_asked_and_has_not_copied_the_holes_may_fill_them() {
+        let holes_at = |offsets| GivenUp { offsets, asked: [2].into(), may_hide_epochs: false };
+        let holes = holes_at(10..20);
+
+        assert!(holes.may_be_filled_by(3, &(0..15), None));
+        assert!(holes.may_be_filled_by(3, &(0..15), Some(&holes_at(10..12))), "it knows only an earlier hole");
+        assert!(!holes.may_be_filled_by(3, &(0..15), Some(&holes)));
+        assert!(!holes.may_be_filled_by(3, &(0..10), None));
+        assert!(!holes.may_be_filled_by(2, &(0..15), None));
     }
 
     #[test]

@@ -36,6 +36,7 @@ use crate::log::read::Records;
 use crate::protocol::fetch_request::{self, BATCH_VERSION, FetchRequest};
 use crate::protocol::fetch_response::{self, FetchReply, NodeEndpoint, PartitionReply, TopicReply};
 use crate::replica::Partition;
+use crate::replica::holes::HAS_HOLES;
 use crate::replica::mender::MENDER_ID;
 use crate::replica::partition::ReplicaError;
 use crate::security::acl::Operation;
@@ -452,6 +453,7 @@ fn partition_reply(
         }
         code => code,
     };
+    let announces_holes = params.follower.is_some() && read.aborted == [HAS_HOLES];
     PartitionReply {
         partition_index: wanted.partition,
         error_code,
@@ -460,7 +462,7 @@ fn partition_reply(
         log_start_offset: read.log_start_offset,
         diverging_epoch: read.diverging,
         current_leader: read.current_leader.filter(|_| context.api_version >= CURRENT_LEADER_VERSION),
-        aborted_transactions: (read.unresolved || (params.read_committed && error_code == NONE))
+        aborted_transactions: (read.unresolved || announces_holes || (params.read_committed && error_code == NONE))
             .then_some(read.aborted),
         preferred_read_replica: read.preferred_replica.unwrap_or(-1),
         records: read.records.pieces,

@@ -1,7 +1,9 @@
 //! A repair gives up records of a compacted topic while broker 3 is away with their last copy. Their hole looks like a
 //! gap of compaction. All replicas must get them when that broker is back, and no deleted key may return with them.
 
-use super::super::divergence::{SETTLED, check_all_have, compact_replica, replica, write};
+use super::super::divergence::{
+    SETTLED, check_all_have, compact_replica, replica, set_outdated_replica_policy, until, write,
+};
 use super::deleted_keys::{find_damage, spoil, write_apart};
 use super::*;
 
@@ -104,6 +106,20 @@ fn a_key_whose_tombstone_was_given_up_is_deleted_again() {
     });
 }
 
+#[test]
+fn no_deleted_key_stays_if_the_newcomer_leaves_before_its_tombstones_have_followed() {
+    check(async |world| {
+        lose_values(world).await;
+        bring_back(world).await;
+        until(|| !replica(world, 1).damage().newcomers_in_progress.is_empty()).await;
+        world.stop(AWAY).await;
+        world.reassign_to(&[1, 2]).await;
+        sleep(3 * SETTLED).await;
+        assert!(!has_key(world, 1, "gone") && !has_key(world, 2, "gone"), "a deleted key is back");
+        bring_back(world).await;
+    });
+}
+
 /// Its own damage makes it drop the values that the others have compacted away.
 #[test]
 fn a_damaged_replica_keeps_the_last_copy_when_it_compares_itself() {
@@ -119,5 +135,8 @@ fn a_damaged_replica_keeps_the_last_copy_when_it_compares_itself() {
 
         spoil(world, AWAY, tombstone_offset);
         bring_back(world).await;
+        sleep(3 * SETTLED).await;
+        assert!(has_key(world, AWAY, "lost") && !has_key(world, 1, "lost"), "nobody has decided");
+        set_outdated_replica_policy(world, "copy").await;
     });
 }

@@ -17,6 +17,7 @@ use crate::log::LogError;
 use crate::log::read::{ReadRange, Reading, Records};
 use crate::replica::Partition;
 use crate::replica::followers::FollowerFetch;
+use crate::replica::holes::HAS_HOLES;
 use crate::replica::partition::{Location, ReplicaError};
 use crate::replica::waiters::FetchWaiter;
 use crate::types::BrokerId;
@@ -222,7 +223,10 @@ impl Job<'_> {
             false => Ok(read),
         });
         match outcome {
-            Ok(read) => {
+            Ok(mut read) => {
+                if self.params.follower.is_some() && partition.has_holes_to_announce() {
+                    read.aborted = vec![HAS_HOLES];
+                }
                 self.count(partition, &read);
                 read
             }
