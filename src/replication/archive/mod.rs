@@ -152,7 +152,7 @@ impl Archiver {
                         }
                         Work::Retention => "cannot delete old records in the bucket; trying again",
                         Work::Repair => "the bucket lacks records; disks that have them keep them. See `ottla why`",
-                        Work::Untiering => "the partition cannot leave the bucket yet; trying again",
+                        Work::Untiering => "the partition cannot leave the bucket or a broker yet; trying again",
                         Work::Recovery if matches!(error, ArchiveError::Waits(_)) => "this replica waits for a repair",
                         Work::Recovery => {
                             "this replica lacks records that are in the bucket, and waits for them; check this node's ottla.bucket.url and the bucket. To give them up, set the topic's remote.storage.enable=false and remote.log.delete.on.disable=true"

@@ -2,6 +2,8 @@
 //!
 //! Replicas have different local starts. So each one first brings back the records that stay: all of a compacted
 //! topic, and otherwise those that any in-sync replica has. The leader gives the archive up when all replicas have them.
+//!
+//! A partition that stays in the bucket needs a backfill only for a reassignment (`replica/handover.rs`).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,6 +34,10 @@ const MOST_USED_PERCENT: u64 = 70;
 const SPACE_CHECK: Duration = Duration::from_millis(100);
 
 pub(super) fn is_due(partition: &Partition) -> bool {
+    leaves_bucket(partition) || partition.awaited_backfill().is_some()
+}
+
+fn leaves_bucket(partition: &Partition) -> bool {
     let has_chain = || partition.archive().is_some_and(|archive| archive.tiered().is_some());
     partition.is_tiered()
         && match partition.config().remote {
@@ -53,6 +59,12 @@ pub(super) async fn run(archiver: &Archiver, partition: &Partition, turns: &Sema
     }
 
     let others = local_starts(archiver, partition).await?;
+    if !leaves_bucket(partition) {
+        let Some(start_offset) = partition.awaited_backfill() else { return Ok(()) };
+        let _turn = turns.acquire().await;
+        return backfill(archiver, partition, start_offset).await;
+    }
+
     let lowest_start = others.iter().filter_map(|(_, start)| *start).fold(log.start_offset(), i64::min);
     let kept_from = match config.remote {
         RemoteStorage::Delete => lowest_start.max(partition.start_offset()),

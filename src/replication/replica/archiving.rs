@@ -69,7 +69,7 @@ pub enum Work {
     Recovery,
     /// Objects are lost, and their records are uploaded again.
     Repair,
-    /// The partition leaves the bucket.
+    /// The partition leaves the bucket, or a reassignment needs evicted records back.
     Untiering,
 }
 

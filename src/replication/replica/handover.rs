@@ -4,6 +4,7 @@
 //! that stays also reads its own log and syncs it. Damage that they find is mended while the others still exist.
 //!
 //! A new replica may already have a log, for example as a former replica. Then it verifies that log before it fetches.
+//! That log may also have evicted records which the bucket has given up since. It gets them back first.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
@@ -42,7 +43,9 @@ pub(crate) enum Obstacle {
     Stalled,
     #[error("the bucket has lost offset {0}, so the leader must first upload it again")]
     LostObject(i64),
-    #[error("the topic leaves the bucket, so this replica must first copy the older records of broker {0}")]
+    #[error(
+        "the bucket does not keep the older records of broker {0}, so this replica must first copy them. If it is new and cannot, cancel the reassignment, and add it before you remove the other"
+    )]
     OlderRecords(BrokerId),
     #[error("broker {0} does not say what its disk has")]
     Silent(BrokerId),
@@ -137,6 +140,8 @@ impl Verifier {
         log.flush().await?;
 
         if is_new {
+            // Its first fetch may complete the reassignment.
+            self.check_backfilled(&image, partition).await?;
             // All damage is known now, and keeps this replica out of the ISR until it is mended.
             partition.note_log_verified();
             return Ok(());
@@ -162,17 +167,27 @@ impl Verifier {
             return Ok(());
         }
         let id = partition.id();
-        let needs_disk = partition.config().remote == RemoteStorage::Delete || !partition.unarchived_gap().is_empty();
-        let Some(state) = image.partition(&id).filter(|_| needs_disk && partition.is_tiered()) else { return Ok(()) };
+        let is_new = partition.has_unverified_log();
+        // While the archive is deleted, a new replica is asked again once it is in sync (`decide/shrinking.rs`).
+        let loses_archive = !is_new && partition.config().remote == RemoteStorage::Delete && partition.is_tiered();
+        let needs_disk = loses_archive || !partition.untiered_gap().is_empty();
+        let Some(state) = image.partition(&id).filter(|_| needs_disk) else { return Ok(()) };
 
         let Replicator { replicas, leaders, .. } = &*self.replicator;
         let mut connections = Connections::new(&**leaders, image, replicas.broker_id(), id);
         for broker in state.removing().iter().copied().filter(|broker| image.broker(*broker).is_some()) {
             // One that restarts is waited for, but not a new one that never joined.
-            if state.adding().contains(&broker) && !state.isr.contains(&broker) {
+            let has_never_joined = state.adding().contains(&broker) && !state.isr.contains(&broker);
+            // Nothing else would let a new replica take the place of a dead one.
+            let is_dead =
+                image.is_active(state.leader) && !image.is_active(broker) && !partition.awaits_start_of(broker);
+            if has_never_joined || (is_new && is_dead) {
                 continue;
             }
-            if local_start(&mut connections, broker, partition.start_offset()).await? < partition.log().start_offset() {
+
+            let start_offset = local_start(&mut connections, broker, partition.start_offset()).await?;
+            if start_offset < partition.log().start_offset() {
+                partition.note_older_start(start_offset);
                 return Err(Obstacle::OlderRecords(broker));
             }
         }
@@ -304,7 +319,8 @@ async fn local_start(connections: &mut Connections<'_>, broker: BrokerId, log_st
     let answer = connections.fetch(broker, records_from(log_start)).await.ok_or(Obstacle::Silent(broker))?;
 
     match ResponseError::try_from_code(answer.error_code) {
-        None | Some(ResponseError::CorruptMessage) => Ok(log_start),
+        // Retention may have gone on there while this replica was away.
+        None | Some(ResponseError::CorruptMessage) => Ok(log_start.max(answer.log_start_offset)),
         Some(ResponseError::OffsetMovedToTieredStorage) => Ok(answer.log_start_offset),
         Some(ResponseError::OffsetOutOfRange) => Ok(i64::MAX),
         // An open log tells its start even if a read has failed. That error may pass.

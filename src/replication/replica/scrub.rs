@@ -33,6 +33,7 @@ pub struct Scrub {
 #[derive(Serialize, Deserialize)]
 pub enum Scrubbed {
     IntactBelow(i64),
+    /// Also if the leader has evicted records that the bucket does not have.
     Damaged,
 }
 
@@ -47,6 +48,12 @@ pub async fn answer(replicas: &ReplicaManager, Scrub { id, offsets }: Scrub) -> 
     let is_whole_leader = |partition: &Arc<Partition>| partition.check_leader(-1).is_ok() && partition.gap().is_none();
     let partition = replicas.partition(id.topic_id, id.partition).filter(is_whole_leader);
     let partition = partition.ok_or_else(|| ApiError::bare(ResponseError::ReplicaNotAvailable))?;
+
+    let gap = partition.untiered_gap();
+    if gap.start.max(offsets.start) < gap.end.min(offsets.end) {
+        // The former replica has checked only the objects of a tiered chain. It may have the last copy of these.
+        return Ok(Scrubbed::Damaged);
+    }
 
     let read = async {
         let next_offset = read_some(replicas, &partition, offsets.clone()).await?;
@@ -141,4 +148,28 @@ async fn sync_mended(partition: &Partition) -> Result<(), Obstacle> {
         synced.map_err(|_| Obstacle::Stalled)?.map_err(LogError::from)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::metadata::record::Record;
+    use crate::log::partition_log::History;
+    use crate::log::removal::Reason;
+    use crate::sim::lone_broker::LoneBroker;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_does_not_vouch_for_evicted_records_that_no_chain_has() {
+        let mut broker = LoneBroker::start(|_| {}).await;
+        let id = broker.partition.id();
+        let log = Arc::clone(broker.partition.log());
+        broker.follow(Record::ArchiveChanged { id, archive: Arc::default() });
+        log.start_over_with(100, History::default(), Reason::Evicted { seen_end: 100 }).await.unwrap();
+
+        let scrub = |offsets| answer(&broker.replicas, Scrub { id, offsets });
+        assert!(matches!(scrub(30..100).await, Ok(Scrubbed::Damaged)));
+
+        log.advance_start_offset(50, Reason::DeleteRecords).await.unwrap();
+        assert!(matches!(scrub(30..50).await, Ok(Scrubbed::IntactBelow(50))));
+    }
 }

@@ -10,6 +10,7 @@ mod audit;
 mod clients;
 mod damaged_objects;
 mod deleted_keys;
+mod former_logs;
 mod last_copies;
 mod ledger;
 mod losses;

@@ -129,6 +129,14 @@ impl Partition {
         self.start_offset().max(self.archive().map_or(0, |archive| archive.end_offset()))..local_start
     }
 
+    /// Evicted offsets that no tiered chain has, so that only other disks can give them to this replica. Unlike
+    /// [`Self::unarchived_gap`], it includes those of a whole chain.
+    pub(in crate::replica) fn untiered_gap(&self) -> Range<i64> {
+        let local_start = self.log.start_offset();
+        let tiered_end = self.archive().and_then(|archive| archive.tiered().map(Chain::end_offset));
+        self.start_offset().max(tiered_end.unwrap_or(0))..local_start
+    }
+
     /// See [`uncopied_ends`].
     pub(crate) fn uncopied_end(&self) -> i64 {
         self.known_archive().map_or(0, |known| known.notes.uncopied_end)

@@ -31,6 +31,8 @@ struct Handover {
     is_new: bool,
     /// Whether it removes this replica, which is an old one and in sync.
     replaces_this: bool,
+    /// The local start of a removed replica, if that has records which this one has evicted.
+    older_start: Option<i64>,
 }
 
 impl Partition {
@@ -57,6 +59,7 @@ impl Partition {
                 began: Instant::now(),
                 is_new,
                 replaces_this: false,
+                older_start: None,
             }));
         }
 
@@ -97,6 +100,21 @@ impl Partition {
                 handover.checked = start_offset..start_offset;
             }
         }
+    }
+
+    /// A replica that the reassignment removes has records from this offset on, which this one has evicted.
+    pub(in crate::replica) fn note_older_start(&self, start_offset: i64) {
+        if let Some(handover) = &mut *self.handover.running.lock() {
+            handover.older_start = Some(start_offset);
+        }
+    }
+
+    /// From where the reassignment needs evicted records back on this disk. An upload of them would do too, but that
+    /// may take a day, or be disabled.
+    pub(crate) fn awaited_backfill(&self) -> Option<i64> {
+        let older_start = self.handover.running.lock().as_ref()?.older_start?;
+        let gap = self.untiered_gap();
+        Some(older_start.max(gap.start)).filter(|offset| *offset < gap.end)
     }
 
     /// The first offset whose object is not checked yet. `None` if this replica knows of no reassignment.

@@ -120,7 +120,7 @@ fn repair(report: &Report) -> Option<Finding> {
 
 fn untiering(report: &Report) -> Option<Finding> {
     let sentence = format!("records must return to the disks first, of partition {}", oldest(report, Work::Untiering)?);
-    let advice = "until then the partition stays in the bucket, and is not compacted. Bring all its replicas in sync and give them room, or take the change of the topic's settings back. `ottla delete-records` gives the old records up, also those in the bucket";
+    let advice = "until then the partition stays in the bucket, and is not compacted. Bring all its replicas in sync and give them room, or take the change of the topic's settings back, or cancel its reassignment. `ottla delete-records` gives the old records up, also those in the bucket";
     Some(Finding::new("bucket_untiering", sentence, advice))
 }
 

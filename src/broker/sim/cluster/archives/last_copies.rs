@@ -17,7 +17,9 @@ use crate::store::LogStore;
 
 pub(super) const LARGEST: BrokerId = 2;
 const STEPS: usize = 4;
-const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+pub(super) const ENABLE: &str = "remote.storage.enable";
+pub(super) const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+pub(super) const COPY_DISABLE: &str = "remote.log.copy.disable";
 pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// How much of each partition stays on a broker's disk.
@@ -27,11 +29,14 @@ pub(super) fn local_bytes(id: BrokerId) -> Option<u64> {
 
 /// Applies the settings that take the topic out of the bucket.
 pub fn with_overrides(image: &MetadataImage, mut config: Arc<TopicConfig>) -> Arc<TopicConfig> {
-    let is_set = |key: &str| image.configs(&ConfigResource::topic(TOPIC)).is_some_and(|all| all.contains_key(key));
-    if is_set(DELETE_ON_DISABLE) {
-        Arc::make_mut(&mut config).remote = RemoteStorage::Delete;
+    let setting = |key: &str| image.configs(&ConfigResource::topic(TOPIC))?.get(key).map(|value| &**value);
+    match [ENABLE, DELETE_ON_DISABLE, COPY_DISABLE].map(setting) {
+        [_, Some("true"), _] => Arc::make_mut(&mut config).remote = RemoteStorage::Delete,
+        [Some("false"), Some(_), _] => Arc::make_mut(&mut config).remote = RemoteStorage::Off,
+        [_, _, Some("true")] => Arc::make_mut(&mut config).remote = RemoteStorage::ReadOnly,
+        _ => {}
     }
-    if let Some(policy) = image.configs(&ConfigResource::topic(TOPIC)).and_then(|all| all.get(CLEANUP_POLICY)) {
+    if let Some(policy) = setting(CLEANUP_POLICY) {
         let config = Arc::make_mut(&mut config);
         config.cleanup_compact = policy.contains("compact");
         // No history sets another policy first.
@@ -58,7 +63,7 @@ impl History {
     }
 
     /// Also while no process runs there.
-    fn offsets_on(&self, id: BrokerId, number: i32) -> Range<i64> {
+    pub(super) fn offsets_on(&self, id: BrokerId, number: i32) -> Range<i64> {
         let disks = self.world.machines.lock()[&id].disks();
         let rows = disks.iter().flat_map(|disk| disk.partitions().expect("rows"));
         let longest = rows.filter(|row| row.id.partition == number).max_by_key(|row| row.log_end_offset);
@@ -214,7 +219,7 @@ impl History {
         .await;
     }
 
-    async fn await_untiered(&mut self) {
+    pub(super) async fn await_untiered(&mut self) {
         self.wait(async |history| {
             let tiered = history.world.hosted().into_iter().find(|(.., replica)| replica.is_tiered());
             tiered.map(|(id, number, _)| format!("partition {number} on {id} is still tiered"))
@@ -392,7 +397,7 @@ async fn reassign_while_leaving_the_bucket(before: &[BrokerId]) {
     // The backfills of broker 3 are slower than the reassignment.
     let delays: Vec<_> =
         on_third.iter().map(|(.., replica)| replica.log().keep_content().expect("it is idle")).collect();
-    history.configure("remote.storage.enable", "false").await;
+    history.configure(ENABLE, "false").await;
     history.configure(DELETE_ON_DISABLE, "true").await;
     history.world.begin_reassignment(&[3]).await;
     sleep(Duration::from_secs(10)).await;
