@@ -53,7 +53,7 @@ impl EvictedTo {
     }
 }
 
-/// It counts only while the local start is the end of these offsets. So a deletion need not remove it.
+/// It counts only while the local start is the end of these offsets. So whatever lowers that start must renew it.
 pub(super) fn row(evicted: Range<i64>) -> StateRow {
     let value = [evicted.start.to_be_bytes(), evicted.end.to_be_bytes()].concat();
     StateRow { kind: StateKind::Partition, key: Bytes::from_static(EVICTED), value: Some(value.into()) }
@@ -139,8 +139,18 @@ impl PartitionLog {
     /// The local start moves to `offset`. Returns the row to store with that. The caller has locked the state.
     pub(super) fn note_local_start(&self, offset: i64, reason: Reason) -> Option<StateRow> {
         let evicted_from = reason.is_local().then(|| self.epochs_from(self.start_offset()));
-        self.evicted_from.store(evicted_from.unwrap_or(NOT_TIERED), Ordering::Release);
-        evicted_from.map(|from| row(from..offset))
+        let before = self.evicted_from.swap(evicted_from.unwrap_or(NOT_TIERED), Ordering::AcqRel);
+        match evicted_from {
+            Some(from) => Some(row(from..offset)),
+            // A log that starts over may keep its local start, and then the old row would still count.
+            None => (before != NOT_TIERED).then(|| StateRow { value: None, ..row(0..0) }),
+        }
+    }
+
+    /// The row to store with a truncation, if that lowers the local start. The caller has locked the state.
+    pub(super) fn evicted_row_below(&self, end_offset: i64) -> Option<StateRow> {
+        let is_lowered = self.has_evicted() && end_offset < self.start_offset();
+        is_lowered.then(|| row(self.undeleted_from().min(end_offset)..end_offset))
     }
 
     /// For a log that has got all its records from the bucket. Compacted batches do not show where each epoch began,

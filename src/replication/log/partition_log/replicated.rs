@@ -154,9 +154,10 @@ impl PartitionLog {
     /// Moves the start and the end of an empty log down to `offset`. The next append continues there.
     fn step_back(self: &Arc<Self>, state: &mut LogState, offset: i64) -> Result<(), LogError> {
         let log = Arc::clone(self);
+        let rows = Vec::from_iter(self.evicted_row_below(offset));
         self.write(
             state,
-            Write::Truncate { local_id: self.place.load().local_id, end_offset: offset, state: Vec::new() },
+            Write::Truncate { local_id: self.place.load().local_id, end_offset: offset, state: rows },
             Durability::Written,
             Box::new(move |result| {
                 if result.is_ok() {
@@ -317,7 +318,8 @@ impl PartitionLog {
         let of_compaction = clean_end.into_iter().chain(purged_end).chain(earlier_end);
         let of_size = has_records.then(|| self.truncated_at_row(end_offset)).transpose()?;
         let of_damage = self.lost_batches_row_below(end_offset)?.into_iter().chain(row);
-        let others = of_producers.chain(of_ended).chain(of_compaction).chain(of_size).chain(of_damage);
+        let of_start = self.evicted_row_below(end_offset);
+        let others = of_producers.chain(of_ended).chain(of_compaction).chain(of_size).chain(of_damage).chain(of_start);
         let rows = state_rows(rows).into_iter().chain(others).collect();
         let log = Arc::clone(self);
         self.truncating.store(true, Ordering::Release);

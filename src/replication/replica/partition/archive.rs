@@ -344,6 +344,7 @@ fn not_located(offset: i64) -> LogError {
 mod tests {
     use bytes::Bytes;
 
+    use super::super::tests::{fixture, led_by, open};
     use super::*;
     use crate::bucket::Bucket;
     use crate::bucket::segment::{Earlier, Footer, Link, Segment};
@@ -355,6 +356,7 @@ mod tests {
     use crate::protocol::record_batch::empty_batch;
     use crate::sim::bucket::MemoryBucket;
     use crate::sim::lone_broker::LoneBroker;
+    use crate::sim::memory_store::MemoryStore;
     use crate::types::crc::crc32c;
 
     /// A chain with first number 0, and one segment with this number. Its batch is at offset 0.
@@ -383,6 +385,50 @@ mod tests {
         let range =
             ReadRange { from_offset: 0, end_offset: 1, max_bytes: 1000, at_least_one: true, most_bytes: usize::MAX };
         partition.read_archived(&range).await.unwrap().unwrap().records.pieces.concat()
+    }
+
+    /// A follower without a tiered chain. Offsets 0 to 9 have left its disk for this reason.
+    async fn with_local_start(reason: Reason) -> (Arc<MemoryStore>, Partition) {
+        let (store, partition) = fixture();
+        partition.set_archive(&Arc::default(), ArchiveNotes::default(), &Arc::default());
+        partition.set_leadership(&led_by(3, 0, 3, 3));
+        partition.append_replicated(&empty_batch(0, 19, 0), 0).unwrap().done().await.unwrap();
+        partition.log().advance_start_offset(10, reason).await.unwrap();
+        (store, partition)
+    }
+
+    fn reopen(store: &Arc<MemoryStore>) -> Partition {
+        let partition = open(store);
+        partition.set_archive(&Arc::default(), ArchiveNotes::default(), &Arc::default());
+        partition
+    }
+
+    #[tokio::test]
+    async fn evicted_records_stay_in_the_log_after_a_truncation_below_the_local_start() {
+        let (store, partition) = with_local_start(Reason::Evicted { seen_end: 10 }).await;
+        partition.log().truncate(5).await.unwrap();
+
+        let partition = reopen(&store);
+        assert_eq!((partition.start_offset(), partition.log().start_offset()), (0, 5));
+    }
+
+    #[tokio::test]
+    async fn evicted_records_stay_in_the_log_after_a_batch_that_begins_below_the_local_start() {
+        let (store, partition) = with_local_start(Reason::Evicted { seen_end: 10 }).await;
+        partition.log().truncate(10).await.unwrap();
+        partition.append_replicated(&empty_batch(5, 14, 0), 0).unwrap().done().await.unwrap();
+
+        let partition = reopen(&store);
+        assert_eq!((partition.start_offset(), partition.log().start_offset()), (0, 5));
+    }
+
+    #[tokio::test]
+    async fn a_log_that_starts_over_at_the_log_start_has_evicted_nothing() {
+        for offset in [5, 10] {
+            let (store, partition) = with_local_start(Reason::Evicted { seen_end: 10 }).await;
+            partition.log().start_over_at(offset).await.unwrap();
+            assert_eq!(reopen(&store).start_offset(), offset);
+        }
     }
 
     #[tokio::test(start_paused = true)]
