@@ -73,8 +73,8 @@ pub(super) async fn run(archiver: &Archiver, partition: &Partition) -> Result<()
     result
 }
 
-/// For a follower. It keeps a suspect only while its own disk has the records. It reports many at once, because its
-/// leader replaces only the damaged objects that it has heard of.
+/// For a follower. It reports many suspects at once, because its leader replaces only the damaged objects that it has
+/// heard of.
 async fn check_suspects(archiver: &Archiver, partition: &Partition) -> Result<(), ArchiveError> {
     let id = partition.id();
     let bucket = archiver.replicas.archiving().bucket()?;
@@ -84,35 +84,74 @@ async fn check_suspects(archiver: &Archiver, partition: &Partition) -> Result<()
 
     let mut peers = Peers::new(archiver, id);
     let mut losses = Vec::new();
+    let mut without_copy = Vec::new();
     let mut verified_end = 0;
     for offset in partition.suspects() {
         if losses.len() == MOST_REPORTED_SUSPECTS {
             break;
         }
-        if let Some(chain) = archive.tiered().filter(|_| !own.is_empty() && (verified_end..own.end).contains(&offset)) {
+        if let Some(chain) = archive.tiered().filter(|_| offset >= verified_end) {
             let verify = async {
+                if own.is_empty() || offset >= own.end {
+                    return Ok(None);
+                }
                 let segment = bucket
                     .find(id, &chain.newest, offset.max(archive.start_offset), |_| true)
                     .await?
                     .unwrap_or(chain.newest.segment);
                 if segment.end_offset <= own.start {
-                    return Ok(segment.end_offset);
+                    return Ok(None);
                 }
-                bucket.verify(id, &segment).await.map(|()| segment.end_offset)
+                bucket.verify(id, &segment).await.map(|()| Some(segment.end_offset))
             };
             match verify.await {
+                Ok(Some(end_offset)) => verified_end = end_offset,
+                Ok(None) => {
+                    without_copy.push(offset);
+                    continue;
+                }
                 Err(error) if error.is_loss() => {
                     peers.report_lost(offset).await;
                     losses.push(error);
                     continue;
                 }
-                verified => verified_end = verified?,
+                Err(error) => return Err(error.into()),
             }
         }
         partition.clear_suspect(offset);
         archiver.replicas.archiving().to_evict.add(id);
     }
+
+    if let Some(offset) = keep_newest_loss(bucket, partition, &archive, &without_copy).await? {
+        peers.report_lost(offset).await;
+        if losses.is_empty() {
+            return Err(ArchiveError::Waits(format!("the object with offset {offset} is missing or damaged")));
+        }
+    }
     losses.into_iter().next().map_or(Ok(()), |first| Err(first.into()))
+}
+
+/// Clears these suspects, whose records are not on this disk, except the newest one that is still lost. Returns that.
+///
+/// A replica that is away may have the last copy, and must hear of the loss from whoever leads then. One suspect is
+/// enough for that, because a leader's audit finds the other holes.
+async fn keep_newest_loss(
+    bucket: &Bucket,
+    partition: &Partition,
+    archive: &Archive,
+    suspects: &[i64],
+) -> Result<Option<i64>, ArchiveError> {
+    let Some(chain) = archive.tiered() else { return Ok(None) };
+    let mut kept = None;
+    for &offset in suspects.iter().rev() {
+        let may_keep = kept.is_none() && (archive.start_offset..chain.end_offset()).contains(&offset);
+        if may_keep && let (_, false) = bucket.verify_at(partition.id(), &chain.newest, offset).await? {
+            kept = Some(offset);
+        } else {
+            partition.clear_suspect(offset);
+        }
+    }
+    Ok(kept)
 }
 
 /// For the broker that the metadata names as leader. Returns the offsets of which it has found no copy.
@@ -176,8 +215,8 @@ pub(super) async fn audit(
     Ok(holes)
 }
 
-/// Another replica may have records that this one has evicted. It keeps a suspect only if its own disk has that offset,
-/// so this names the newest ones.
+/// Another replica may have records that this one has evicted. A disk has the newest records, so this names the newest
+/// holes.
 async fn report_holes(archiver: &Archiver, partition: &Partition, holes: &[Range<i64>]) {
     let mut peers = Peers::new(archiver, partition.id());
     for hole in holes.iter().rev().take(MOST_REPORTED_HOLES) {
@@ -192,11 +231,13 @@ fn clear_found(archiver: &Archiver, partition: &Partition, suspects: &mut Vec<i6
     archiver.replicas.archiving().to_evict.add(partition.id());
 }
 
-/// Makes each hole suspect whose records are on this disk, and returns these offsets.
+/// Makes each hole suspect whose records are on this disk, and returns these offsets. Of the other holes it takes the
+/// newest: a replica that is away may have its records, and must hear of it even after a restart of this one.
 fn suspect_last_copies(partition: &Partition, holes: &[Range<i64>]) -> Vec<i64> {
     let local_start = partition.log().start_offset();
     let on_disk = holes.iter().filter(|hole| hole.end > local_start);
-    let offsets: Vec<i64> = on_disk.map(|hole| hole.start.max(local_start)).collect();
+    let mut offsets: Vec<i64> = on_disk.map(|hole| hole.start.max(local_start)).collect();
+    offsets.extend(holes.iter().map(|hole| hole.end - 1).rfind(|last_offset| *last_offset < local_start));
 
     offsets.iter().for_each(|offset| partition.suspect(*offset));
     offsets

@@ -14,6 +14,7 @@ mod former_logs;
 mod last_copies;
 mod ledger;
 mod losses;
+mod missed_losses;
 mod outdated;
 mod paused_collector;
 
