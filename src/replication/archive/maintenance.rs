@@ -53,17 +53,23 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
 
         // A claim follows a restore, or the loss of a bucket.
         let claim = archiver.cluster.image().owner().first_round;
-        let is_claimed = claim != claimed_in && archiver.may_upload();
-        if is_claimed {
+        let earlier_claim = claimed_in;
+        let may_upload = archiver.may_upload();
+        if may_upload {
             claimed_in = claim;
         }
 
         let has_vanished = archiver.replicas.bucket().is_some_and(|bucket| bucket.objects().has_vanished());
         let was_gone = std::mem::replace(&mut maintenance.has_vanished, has_vanished);
         for partition in archiver.replicas.partitions().iter().filter(|partition| partition.archive().is_some()) {
+            // A log that is new, or from 0.2.0, has not stored a claim.
+            let handled_claim = partition.handled_claim().unwrap_or(earlier_claim);
+            let is_claimed = may_upload && handled_claim != claim;
             if has_vanished || is_claimed {
                 partition.suspect_all();
             }
+            partition.note_handled_claim(if is_claimed { claim } else { handled_claim });
+
             // Evictions must not wait for the end of a backoff when the bucket is back.
             if is_claimed || (was_gone && !has_vanished) {
                 partition.request_audit();

@@ -25,6 +25,8 @@ pub struct Archiving {
     pub(super) may_upload: AtomicBool,
     /// [`crate::cluster::MetadataImage::least_base_round`] of this broker.
     pub(super) least_base_round: AtomicI64,
+    /// [`crate::cluster::metadata::owner::Owner::first_round`]
+    pub(super) claim_round: AtomicI64,
     /// Whether every leader downloads an object before it evicts. One of 0.2.0 does not.
     pub(super) leaders_verify: AtomicBool,
     /// Partitions that may have records to drop from the disk.

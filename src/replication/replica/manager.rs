@@ -320,6 +320,7 @@ impl ReplicaManager {
     }
 
     fn follow_archives(&self, image: &MetadataImage, delta: &Delta) {
+        self.archiving.claim_round.store(image.owner().first_round, Ordering::Release);
         self.archiving.may_evict.store(image.owner().standing.keeps_segments(), Ordering::Release);
         self.archiving.least_base_round.store(image.least_base_round(self.options.broker_id), Ordering::Release);
         self.archiving.may_upload.store(image.may_use_bucket(self.options.broker_id), Ordering::Release);

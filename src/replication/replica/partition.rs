@@ -654,7 +654,7 @@ impl Partition {
         if let Some(evicted) = stored.evicted {
             self.log.resume_evicted(evicted);
         }
-        self.resume_suspects(stored.suspects);
+        self.resume_findings(stored.suspects, stored.handled_claim);
     }
 
     /// The high watermark from the last append or checkpoint.

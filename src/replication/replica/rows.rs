@@ -70,6 +70,8 @@ pub const LACKS_TOMBSTONES: &[u8] = b"lacks-tombstones";
 pub const COMPARED_ONCE: &[u8] = b"compared-once";
 /// The object with an offset may be lost (`partition/eviction.rs`). The offset follows.
 const SUSPECT: &[u8] = b"suspect";
+/// The round of the last claim of the bucket that this replica has handled (`partition/eviction.rs`).
+pub const HANDLED_CLAIM: &[u8] = b"handled-claim";
 /// Records without a timestamp below this offset are older than [`UNTIMED_SEEN_AT`] (`partition/retention.rs`).
 pub const UNTIMED_END: &[u8] = b"untimed-end";
 /// Set beside it, in milliseconds since 1970.
@@ -118,6 +120,7 @@ pub struct StoredOffsets {
     pub high_watermark: Option<i64>,
     pub evicted: Option<Range<i64>>,
     pub suspects: Vec<i64>,
+    pub handled_claim: Option<i64>,
 }
 
 impl Rows {
@@ -127,7 +130,12 @@ impl Rows {
 
     pub fn offsets(&self) -> StoredOffsets {
         let suspects = self.suffixes(SUSPECT).flat_map(<[u8; 8]>::try_from).map(i64::from_be_bytes).collect();
-        StoredOffsets { high_watermark: self.number(HIGH_WATERMARK), evicted: evicted_in(&self.0), suspects }
+        StoredOffsets {
+            high_watermark: self.number(HIGH_WATERMARK),
+            evicted: evicted_in(&self.0),
+            suspects,
+            handled_claim: self.number(HANDLED_CLAIM),
+        }
     }
 
     /// What [`follows_replica`] has stored.

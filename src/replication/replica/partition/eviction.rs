@@ -2,7 +2,8 @@
 //!
 //! An offset is **suspect** if its object may be missing or damaged. Eviction stops there until `archive/repair.rs` has
 //! found the object intact, or has replaced it. Suspects are stored, because a restart during an outage could not find
-//! them again, and a full disk would then evict the last copy.
+//! them again, and a full disk would then evict the last copy. So is the last claim of the bucket that a replica has
+//! handled: it may be down during the next one.
 //!
 //! A footer does not show damage in the blocks, so a replica downloads the whole object. Only the followers of the leader
 //! that has uploaded it leave that to their leader: it keeps its copy until the object has passed. If it has evicted long
@@ -15,8 +16,9 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
-use tracing::warn;
+use tracing::{debug, warn};
 
+use super::archive::Known;
 use super::{Partition, rows};
 use crate::bucket::inventory::unless_lost;
 use crate::bucket::segment::{Footer, Segment};
@@ -51,6 +53,8 @@ struct Findings {
     /// When the log last told of an object that cannot be read.
     warned_at: Option<Instant>,
     suspects: BTreeSet<i64>,
+    /// The round of that claim. `None` until the archiver first sees this log.
+    handled_claim: Option<i64>,
     /// Whether the archive should be compared with the bucket at once.
     wants_audit: bool,
     /// The log's end when it was opened. A replica does not know what was found while it was offline.
@@ -100,8 +104,23 @@ impl Partition {
         }
     }
 
-    pub(super) fn resume_suspects(&self, offsets: Vec<i64>) {
-        self.archive.evidence.0.lock().suspects.extend(offsets);
+    pub(super) fn resume_findings(&self, suspects: Vec<i64>, handled_claim: Option<i64>) {
+        let mut findings = self.archive.evidence.0.lock();
+        findings.suspects.extend(suspects);
+        findings.handled_claim = handled_claim;
+    }
+
+    pub(crate) fn handled_claim(&self) -> Option<i64> {
+        self.archive.evidence.0.lock().handled_claim
+    }
+
+    /// Call it after [`Self::suspect_all`], so that a crash cannot leave this row without the suspect's.
+    pub(crate) fn note_handled_claim(&self, round: i64) {
+        let is_new = self.archive.evidence.0.lock().handled_claim.replace(round) != Some(round);
+        if is_new && let Err(error) = self.log.store_rows(vec![rows::row(rows::HANDLED_CLAIM, Some(round))]) {
+            // Then the next start handles it again.
+            debug!(partition = %self.id(), %error, "cannot store the last claim of the bucket");
+        }
     }
 
     /// The bucket is gone or newly claimed, and may have lost everything.
@@ -228,7 +247,7 @@ impl Partition {
         let written_bytes = self.written_bytes();
 
         match self.evict_below(offset).await {
-            Err(LogError::Bucket(_)) if known.archiving.is_in_outage() && self.may_evict_unseen(&known.archive) => {
+            Err(LogError::Bucket(_)) if known.archiving.is_in_outage() && self.may_evict_unseen(&known) => {
                 let reason = Reason::EvictedInOutage { archive_end: self.evictable_end() };
                 self.drop_from_disk(offset, reason).await?;
             }
@@ -238,9 +257,12 @@ impl Partition {
         Ok((size_bytes + self.written_bytes() - written_bytes).saturating_sub(self.log.size_bytes()))
     }
 
-    /// Only the footers tell which other offsets share the object of a suspect one. So any suspect stops this.
-    fn may_evict_unseen(&self, archive: &Archive) -> bool {
-        !self.is_suspect(0..i64::MAX) && !self.may_end_with_lost_records(archive)
+    /// Only the footers tell which other offsets share the object of a suspect one. So any suspect stops this. So does
+    /// a claim that this replica has not handled: the bucket may be a new one.
+    fn may_evict_unseen(&self, known: &Known) -> bool {
+        let claim = known.archiving.claim_round.load(Ordering::Acquire);
+        let has_missed_claim = self.handled_claim().is_some_and(|handled| handled != claim);
+        !has_missed_claim && !self.is_suspect(0..i64::MAX) && !self.may_end_with_lost_records(&known.archive)
     }
 
     /// The local start after an eviction by `retention`.

@@ -3,6 +3,8 @@
 
 use super::last_copies::LARGEST;
 use super::*;
+use crate::cluster::metadata::owner::OwnerChange;
+use crate::cluster::metadata::record::Record;
 use crate::store::Retention;
 
 const EVERYTHING: Retention =
@@ -106,6 +108,32 @@ fn a_hole_that_only_an_audit_has_found_is_not_forgotten_with_a_restart() {
         sleep(Duration::from_secs(4)).await;
 
         history.restart_leader().await;
+        history.check_return().await;
+    };
+    assert_eq!(finding_in(1, history), None);
+}
+
+#[test]
+fn a_replica_that_has_missed_a_claim_evicts_nothing_unseen() {
+    let history = async {
+        let mut history = History::without_largest_disk(&[LARGEST]).await;
+        for (key, _) in history.objects_of(0) {
+            history.remote.objects.remove(&key);
+        }
+
+        let claimed_in = history.image().owner().first_round;
+        let claim = |image: &MetadataImage| {
+            Some(Record::OwnerChanged(OwnerChange::Confirmed { base: image.owner().confirmed?, is_first: true }))
+        };
+        history.decide(claim).await;
+        sleep(Duration::from_secs(1)).await;
+        assert_ne!(history.image().owner().first_round, claimed_in);
+
+        // Now its next start finds the claim in its first metadata, as a real broker does.
+        history.remote.set_faults(Faults::OUTAGE);
+        history.world.start(LARGEST).await;
+        sleep(Duration::from_secs(4)).await;
+        history.world.stop(LARGEST).await;
         history.check_return().await;
     };
     assert_eq!(finding_in(1, history), None);
