@@ -47,6 +47,8 @@ pub(crate) enum Obstacle {
         "the bucket does not keep the older records of broker {0}, so this replica must first copy them. If it is new and cannot, cancel the reassignment, and add it before you remove the other"
     )]
     OlderRecords(BrokerId),
+    #[error("the partition has no leader")]
+    NoLeader,
     #[error("broker {0} does not say what its disk has")]
     Silent(BrokerId),
     #[error(transparent)]
@@ -141,6 +143,7 @@ impl Verifier {
 
         if is_new {
             // Its first fetch may complete the reassignment.
+            self.learn_log_start(&image, partition).await?;
             self.check_backfilled(&image, partition).await?;
             // All damage is known now, and keeps this replica out of the ISR until it is mended.
             partition.note_log_verified();
@@ -158,6 +161,20 @@ impl Verifier {
             debug!(partition = %id, %error, "the reassignment is not complete yet");
         }
         Ok(())
+    }
+
+    /// Only the leader can tell a log of 0.2.0 whether the partition has records below its local start.
+    async fn learn_log_start(&self, image: &MetadataImage, partition: &Partition) -> Result<(), Obstacle> {
+        if !partition.may_have_evicted()? {
+            return Ok(());
+        }
+        let id = partition.id();
+        let leader = image.partition(&id).filter(|state| state.has_leader()).ok_or(Obstacle::NoLeader)?.leader;
+
+        let Replicator { replicas, leaders, .. } = &*self.replicator;
+        let mut connections = Connections::new(&**leaders, image, replicas.broker_id(), id);
+        let least_start = partition.archive().map_or(0, |archive| archive.start_offset);
+        Ok(partition.note_leader_log_start(local_start(&mut connections, leader, least_start).await?)?)
     }
 
     /// Records below this replica's local start need a place, if the bucket does not keep them.

@@ -108,6 +108,27 @@ impl Partition {
         self.archive.is_known.store(true, Ordering::Release);
     }
 
+    /// Whether this may be a log of 0.2.0, which does not store what it has evicted, and no tiered chain tells that any
+    /// more. Its epochs are the only sign: a deletion cuts them, and an eviction does not.
+    pub(in crate::replica) fn may_have_evicted(&self) -> Result<bool, LogError> {
+        let local_start = self.log.start_offset();
+        let may_start_earlier =
+            |known: Arc<Known>| known.archive.tiered().is_none() && known.archive.start_offset < local_start;
+        if self.log.has_evicted() || !self.known_archive().is_some_and(may_start_earlier) {
+            return Ok(false);
+        }
+        Ok(self.log.epoch_at(local_start - 1)?.is_some())
+    }
+
+    /// The leader has records from this offset on. If this log has evicted them, it must not take its local start for
+    /// the log start: once it led, the other replicas would delete them.
+    pub(in crate::replica) fn note_leader_log_start(&self, offset: i64) -> Result<(), LogError> {
+        if (0..self.log.start_offset()).contains(&offset) && self.may_have_evicted()? {
+            self.log.set_evicted_from(offset)?;
+        }
+        Ok(())
+    }
+
     #[inline]
     pub(super) fn known_archive(&self) -> Option<Arc<Known>> {
         self.archive.is_known.load(Ordering::Acquire).then(|| self.archive.known.load_full())?
@@ -429,6 +450,24 @@ mod tests {
             partition.log().start_over_at(offset).await.unwrap();
             assert_eq!(reopen(&store).start_offset(), offset);
         }
+    }
+
+    #[tokio::test]
+    async fn a_log_of_the_last_release_learns_from_its_leader_what_it_has_evicted() {
+        let (store, partition) = with_local_start(Reason::Evicted { seen_end: 10 }).await;
+        partition.log().store_rows(vec![crate::replica::rows::row(b"evicted", None)]).unwrap();
+        let partition = reopen(&store);
+        assert_eq!(partition.start_offset(), 10);
+
+        partition.note_leader_log_start(3).unwrap();
+        assert_eq!((partition.start_offset(), reopen(&store).start_offset()), (3, 3));
+    }
+
+    #[tokio::test]
+    async fn a_follower_that_deletes_before_its_leader_has_evicted_nothing() {
+        let (_store, partition) = with_local_start(Reason::Retention).await;
+        partition.note_leader_log_start(3).unwrap();
+        assert_eq!(partition.start_offset(), 10);
     }
 
     #[tokio::test(start_paused = true)]

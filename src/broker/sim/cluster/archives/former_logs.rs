@@ -5,6 +5,8 @@ use super::last_copies::{CLEANUP_POLICY, COPY_DISABLE, DELETE_ON_DISABLE, ENABLE
 use super::*;
 use crate::cluster::Decision;
 use crate::cluster::metadata::record::Record;
+use crate::replica::rows;
+use crate::store::{Durability, LogStore, Write};
 
 const FORMER: BrokerId = 3;
 
@@ -83,6 +85,18 @@ impl History {
         }
     }
 
+    /// 0.2.0 does not store which offsets a log has evicted.
+    async fn stop_as_last_release(&mut self) {
+        self.world.stop(FORMER).await;
+        for disk in self.world.machines.lock()[&FORMER].disks() {
+            for log in disk.partitions().expect("rows") {
+                let write = Write::State { local_id: log.local_id, state: vec![rows::row(b"evicted", None)] };
+                disk.submit(write, Durability::Synced, Box::new(|_| {})).expect("a disk");
+            }
+        }
+        self.world.settle();
+    }
+
     /// Each move must end by itself, and the last replicas must deliver all records.
     async fn move_through(mut self, moves: &[&[BrokerId]]) {
         for replicas in moves {
@@ -123,6 +137,19 @@ fn a_former_log_does_not_wait_for_the_dead_broker_that_it_replaces() {
         let mut history = History::with_former_log(&[LARGEST, 1], Meanwhile::LeftAndJoined).await;
         history.world.stop(1).await;
         history.move_through(&[&[LARGEST, FORMER], &[FORMER]]).await;
+    };
+    assert_eq!(finding_in(1, history), None);
+}
+
+#[test]
+fn a_former_log_of_the_last_release_does_not_take_its_local_start_for_the_log_start() {
+    let history = async {
+        let mut history = History::with_former_log(&[LARGEST], Meanwhile::LeftTheBucket).await;
+        history.stop_as_last_release().await;
+        history.world.begin_reassignment(&[FORMER]).await;
+        history.world.start(FORMER).await;
+        history.world.await_reassignment(&[FORMER]).await;
+        history.move_through(&[]).await;
     };
     assert_eq!(finding_in(1, history), None);
 }
