@@ -285,6 +285,32 @@ def test_a_restart_in_an_outage_does_not_forget_the_losses_of_a_claimed_bucket(m
 
 
 @Schedule(seconds=15)
+def test_a_broker_that_was_down_during_a_claim_keeps_the_last_copy_in_an_outage(minio):
+    with Site(minio, SMALL_DISK, outside=1) as site:
+        node = site.nodes[2]
+        topic = site.create("letters", WARM, replicas="2")
+        fill(topic, 10)
+        keys = topic.segments(minio)
+        same(node.stop(), 0)
+        for key in keys:
+            minio.delete(key)
+        site.bucket("claim", "--yes")
+
+        with minio.away():
+            node.start()
+            site.until_ready()
+            topic = Topic(node.bootstrap, "letters")
+            end = write_until_refused(topic, 1000, 13_000)
+            # Longer than a bucket may be silent before that counts as an outage.
+            with contextlib.suppress(TimeLimit):
+                until("the records have left the disk", lambda: topic.offset(EARLIEST_LOCAL) > 0, 5)
+            same(topic.offset(EARLIEST_LOCAL), 0)
+
+        topic.until_evicted(100)
+        topic.check(range(end))
+
+
+@Schedule(seconds=15)
 def test_a_leader_tells_a_follower_of_each_hole_that_it_finds(minio):
     with Site(minio, outside=1) as site:
         topic = site.create("letters", WARM | {"local.retention.ms": 1}, replicas="1")

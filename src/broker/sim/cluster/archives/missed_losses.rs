@@ -128,12 +128,6 @@ fn a_replica_that_has_missed_a_claim_evicts_nothing_unseen() {
         history.decide(claim).await;
         sleep(Duration::from_secs(1)).await;
         assert_ne!(history.image().owner().first_round, claimed_in);
-
-        // Now its next start finds the claim in its first metadata, as a real broker does.
-        history.remote.set_faults(Faults::OUTAGE);
-        history.world.start(LARGEST).await;
-        sleep(Duration::from_secs(4)).await;
-        history.world.stop(LARGEST).await;
         history.check_return().await;
     };
     assert_eq!(finding_in(1, history), None);
