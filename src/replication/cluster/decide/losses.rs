@@ -156,6 +156,8 @@ fn behind(image: &MetadataImage, needed: usize, before: &PartitionState, id: Bro
     if !state.has_leader()
         && needed > 0
         && let Some(rare) = &mut state.rare
+        // Of several former replicas, none must be left alone in it: that one would pass for the last leader.
+        && rare.last_known_elr.len() == 1
     {
         rare.last_known_elr.retain(|other| *other != id);
     }
