@@ -41,7 +41,6 @@ use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::peers::brokers::Brokers;
 use crate::replica::holes::AskHoles;
-use crate::replica::partition::GivenUp;
 use crate::replica::scrub::{Scrub, Scrubbed};
 use crate::store::{Durability, Health, LocalId, PartitionRow, StateRow, StoreError, Write};
 use crate::types::{BrokerId, TopicIdPartition};
@@ -324,7 +323,7 @@ impl ReplicaManager {
 
     /// While this broker was away, a repair may have given up records that the stray has.
     async fn fills_no_hole(&self, image: &MetadataImage, found: &Found) -> bool {
-        let PartitionRow { id, local_id, log_start_offset, log_end_offset, .. } = found.row;
+        let PartitionRow { id, log_start_offset, log_end_offset, .. } = found.row;
         let (Some(brokers), Some(state)) = (self.brokers.get(), image.partition(&id)) else { return true };
         if !brokers.cluster.image().is_active(state.leader) {
             return false;
@@ -340,14 +339,7 @@ impl ReplicaManager {
             }
         };
         let offsets = log_start_offset..log_end_offset;
-        let fills_hole = holes.is_some_and(|holes| {
-            let rows = self.options.stores.get(found.store).and_then(|store| rows::read(&**store, local_id).ok());
-            holes.may_be_filled_by(
-                self.options.broker_id,
-                &offsets,
-                rows.as_ref().and_then(GivenUp::stored_in).as_ref(),
-            )
-        });
+        let fills_hole = holes.is_some_and(|holes| holes.may_be_filled_by(self.options.broker_id, &offsets));
         if fills_hole {
             self.change_checks(&id, |checks| checks.is_leader_damaged = true);
             self.report_given_up(image, &id);

@@ -9,7 +9,7 @@ use kafka_protocol::messages::fetch_request::FetchPartition;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::{ASKS_IF_STABLE, Answer, Attempt, Undecided};
 use crate::cluster::PartitionState;
@@ -141,7 +141,7 @@ impl Attempt<'_> {
             return Ok(());
         }
 
-        // What such a one has given may be deleted values. The comparison drops them.
+        // What such a one has given may be deleted values. The comparison drops them, unless all replicas have them.
         for gone in self.partition.damage().newcomers_in_progress.into_iter().filter(|id| !self.others.contains(id)) {
             self.partition.set_in_progress(gone, false);
         }
@@ -170,6 +170,7 @@ impl Attempt<'_> {
                 self.plan_comparison_beside_readers(given_up.offsets.end).await?;
             }
             if !has_copied {
+                info!(topic = %partition.topic(), partition = partition.id().partition, source, "another replica has none of the given-up records that this one lacks");
                 return Ok(true);
             }
             partition.set_in_progress(source, true);

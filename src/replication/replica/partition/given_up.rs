@@ -44,19 +44,13 @@ impl GivenUp {
     }
 
     pub fn overlaps(&self, offsets: &Range<i64>) -> bool {
-        self.offsets.start < offsets.end && offsets.start < self.offsets.end
+        self.offsets.start.max(offsets.start) < self.offsets.end.min(offsets.end)
     }
 
-    /// Whether a log with these offsets and holes on this broker may have the missing records. A new replica has copied
-    /// the holes, but is not asked before it is in sync.
-    pub fn may_be_filled_by(&self, broker: BrokerId, offsets: &Range<i64>, its_holes: Option<&Self>) -> bool {
-        let common = self.offsets.start.max(offsets.start)..self.offsets.end.min(offsets.end);
-        let lacks_all = its_holes.is_some_and(|its| its.offsets.start <= common.start && common.end <= its.offsets.end);
-        !common.is_empty() && !lacks_all && !self.asked.contains(&broker)
-    }
-
-    pub(in crate::replica) fn stored_in(rows: &rows::Rows) -> Option<Self> {
-        Self::join_all(rows.suffixes(rows::COPIED_HOLES).chain(rows.bytes(rows::GIVEN_UP)).filter_map(Self::parse))
+    /// Whether a log with these offsets on this broker may have the missing records. Its own holes prove nothing: they
+    /// may be earlier ones with the same bounds.
+    pub fn may_be_filled_by(&self, broker: BrokerId, offsets: &Range<i64>) -> bool {
+        self.overlaps(offsets) && !self.asked.contains(&broker)
     }
 
     pub fn join_all(all: impl IntoIterator<Item = Self>) -> Option<Self> {
@@ -139,8 +133,8 @@ impl Partition {
         let place = self.log.place();
         let rows = rows::read(&*place.store, place.local_id)?;
 
-        let holes =
-            GivenUp::join_all(copied.into_iter().chain(GivenUp::stored_in(&rows)).chain(self.given_up_in(&rows)));
+        let stored = rows.suffixes(rows::COPIED_HOLES).filter_map(GivenUp::parse).chain(self.given_up_in(&rows));
+        let holes = GivenUp::join_all(stored.chain(copied));
         Ok(holes.filter(|holes| holes.offsets.end > self.log.start_offset()))
     }
 
@@ -231,8 +225,7 @@ impl Partition {
         let Some(leaders) = leaders.filter(|_| is_copied_anew) else { return Ok(false) };
 
         let holes = ask_leader::ask(leaders, self, &AskHoles { id: self.id() }).await?.flatten();
-        let own_holes = self.holes()?;
-        Ok(holes.is_some_and(|holes| holes.may_be_filled_by(self.broker_id, &offsets, own_holes.as_ref())))
+        Ok(holes.is_some_and(|holes| holes.may_be_filled_by(self.broker_id, &offsets)))
     }
 
     /// A follower copies the holes that its leader has given up. Call it before the append.
@@ -344,15 +337,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_log_that_was_not_asked_and_has_not_copied_the_holes_may_fill_them() {
-        let holes_at = |offsets| GivenUp { offsets, asked: [2].into(), may_hide_epochs: false };
-        let holes = holes_at(10..20);
+    fn only_a_log_that_reaches_the_holes_and_was_not_asked_may_fill_them() {
+        let holes = GivenUp { offsets: 10..20, asked: [2].into(), may_hide_epochs: false };
 
-        assert!(holes.may_be_filled_by(3, &(0..15), None));
-        assert!(holes.may_be_filled_by(3, &(0..15), Some(&holes_at(10..12))), "it knows only an earlier hole");
-        assert!(!holes.may_be_filled_by(3, &(0..15), Some(&holes)));
-        assert!(!holes.may_be_filled_by(3, &(0..10), None));
-        assert!(!holes.may_be_filled_by(2, &(0..15), None));
+        assert!(holes.may_be_filled_by(3, &(0..15)));
+        assert!(!holes.may_be_filled_by(3, &(0..10)));
+        assert!(!holes.may_be_filled_by(2, &(0..15)));
     }
 
     #[test]

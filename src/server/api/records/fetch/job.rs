@@ -127,7 +127,8 @@ impl Job<'_> {
                 let Some(slot) = reads.get_mut(one.place) else { continue };
                 match begin_one(&one.partition, wanted, self.params, plan.bytes, have) {
                     // Most partitions of a large fetch have nothing new.
-                    Ok(Begun { read, reading: None }) => {
+                    Ok(Begun { mut read, reading: None }) => {
+                        self.announce_holes(&one.partition, &mut read);
                         self.count(&one.partition, &read);
                         answer_now |= read.must_answer();
                         *slot = read;
@@ -224,9 +225,7 @@ impl Job<'_> {
         });
         match outcome {
             Ok(mut read) => {
-                if self.params.follower.is_some() && partition.has_holes_to_announce() {
-                    read.aborted = vec![HAS_HOLES];
-                }
+                self.announce_holes(partition, &mut read);
                 self.count(partition, &read);
                 read
             }
@@ -264,6 +263,12 @@ impl Job<'_> {
         let (from_offset, end_offset) = (wanted.fetch_offset, read.records.end_offset.min(read.end_offset));
         let is_unchecked = || partition.checked_end(from_offset..end_offset) < end_offset;
         Ok(has_records && !read.is_archived && (is_truncated() || is_unchecked()))
+    }
+
+    fn announce_holes(&self, partition: &Partition, read: &mut Read) {
+        if self.params.follower.is_some() && partition.has_holes_to_announce() {
+            read.aborted = vec![HAS_HOLES];
+        }
     }
 
     /// A read that is empty because of an error or a diverging epoch does not count for the metrics.
