@@ -521,6 +521,7 @@ impl Partition {
             }
         }
 
+        self.note_leader_log_start(leader.log_start_offset)?;
         if leader.log_start_offset > log.undeleted_from() {
             log.advance_start_offset(leader.log_start_offset.min(log.end_offset()), Reason::LogStart).await?;
         }

@@ -153,3 +153,16 @@ fn a_former_log_of_the_last_release_does_not_take_its_local_start_for_the_log_st
     };
     assert_eq!(finding_in(1, history), None);
 }
+
+#[test]
+fn a_follower_with_a_log_of_the_last_release_gets_its_evicted_records_back() {
+    let history = async {
+        let mut history = History::with_former_log(&[LARGEST], Meanwhile::LeftTheBucket).await;
+        history.stop_as_last_release().await;
+        history.world.begin_reassignment(&[LARGEST, FORMER]).await;
+        history.world.start(FORMER).await;
+        sleep(Duration::from_secs(5)).await;
+        history.move_through(&[&[FORMER]]).await;
+    };
+    assert_eq!(finding_in(1, history), None);
+}
