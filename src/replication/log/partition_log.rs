@@ -222,6 +222,8 @@ pub struct PartitionLog {
     tiered_from: AtomicI64,
     /// See [`Self::undeleted_from`].
     evicted_from: AtomicI64,
+    /// Whether this process has moved the local start.
+    has_moved_start: AtomicBool,
     end_offset: AtomicI64,
     /// A truncation is queued. No append is accepted until it is done, because earlier appends can still move the end offset.
     truncating: AtomicBool,
@@ -254,6 +256,7 @@ impl PartitionLog {
             start_offset: AtomicI64::new(row.log_start_offset),
             tiered_from: AtomicI64::new(evicted::NOT_TIERED),
             evicted_from: AtomicI64::new(evicted::NOT_TIERED),
+            has_moved_start: AtomicBool::new(false),
             end_offset: AtomicI64::new(row.log_end_offset),
             truncating: AtomicBool::new(false),
             truncated_to: AtomicI64::new(i64::MAX),

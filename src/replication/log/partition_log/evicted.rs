@@ -88,6 +88,11 @@ impl PartitionLog {
         self.evicted_from.load(Ordering::Acquire) < self.start_offset()
     }
 
+    /// Whether [`Self::has_evicted`] is sure. If not, 0.2.0 may have evicted records without storing that.
+    pub fn knows_evictions(&self) -> bool {
+        self.evicted_from.load(Ordering::Acquire) != NOT_TIERED || self.has_moved_start.load(Ordering::Acquire)
+    }
+
     /// Whether the partition may have records that are not on this disk.
     pub fn is_tiered(&self) -> bool {
         self.tiered_from.load(Ordering::Acquire) != NOT_TIERED || self.has_evicted()
@@ -138,6 +143,7 @@ impl PartitionLog {
 
     /// The local start moves to `offset`. Returns the row to store with that. The caller has locked the state.
     pub(super) fn note_local_start(&self, offset: i64, reason: Reason) -> Option<StateRow> {
+        self.has_moved_start.store(true, Ordering::Release);
         let evicted_from = reason.is_local().then(|| self.epochs_from(self.start_offset()));
         let before = self.evicted_from.swap(evicted_from.unwrap_or(NOT_TIERED), Ordering::AcqRel);
         match evicted_from {

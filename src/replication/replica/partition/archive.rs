@@ -114,7 +114,7 @@ impl Partition {
         let local_start = self.log.start_offset();
         let may_start_earlier =
             |known: Arc<Known>| known.archive.tiered().is_none() && known.archive.start_offset < local_start;
-        if self.log.has_evicted() || !self.known_archive().is_some_and(may_start_earlier) {
+        if self.log.knows_evictions() || !self.known_archive().is_some_and(may_start_earlier) {
             return Ok(false);
         }
         Ok(self.log.epoch_at(local_start - 1)?.is_some())
@@ -461,6 +461,17 @@ mod tests {
 
         partition.note_leader_log_start(3).unwrap();
         assert_eq!((partition.start_offset(), reopen(&store).start_offset()), (3, 3));
+    }
+
+    #[tokio::test]
+    async fn evicted_records_that_a_follower_has_deleted_before_its_leader_stay_deleted() {
+        let (store, partition) = with_local_start(Reason::Evicted { seen_end: 10 }).await;
+        partition.log().advance_start_offset(10, Reason::DeleteRecords).await.unwrap();
+
+        for partition in [partition, reopen(&store)] {
+            partition.note_leader_log_start(3).unwrap();
+            assert_eq!(partition.start_offset(), 10);
+        }
     }
 
     #[tokio::test]
