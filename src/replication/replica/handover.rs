@@ -44,7 +44,7 @@ pub(crate) enum Obstacle {
     #[error("the bucket has lost offset {0}, so the leader must first upload it again")]
     LostObject(i64),
     #[error(
-        "the bucket does not keep the older records of broker {0}, so this replica must first copy them. If it is new and cannot, cancel the reassignment, and add it before you remove the other"
+        "the bucket does not keep the older records of broker {0}, so this replica must first copy them. If it is new and cannot, cancel the reassignment, and repeat it when this broker has deleted its former replica"
     )]
     OlderRecords(BrokerId),
     #[error("the partition has no leader")]

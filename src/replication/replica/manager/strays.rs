@@ -39,7 +39,6 @@ use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
 use crate::bucket::BucketError;
 use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
-use crate::peers::brokers::Brokers;
 use crate::replica::holes::AskHoles;
 use crate::replica::scrub::{Scrub, Scrubbed};
 use crate::store::{Durability, Health, LocalId, PartitionRow, StateRow, StoreError, Write};
@@ -280,16 +279,12 @@ impl ReplicaManager {
         self.has_suspended.notify_one();
     }
 
-    /// The leader, if no other replica is in sync that could mend it.
-    fn lone_leader(&self, image: &MetadataImage, id: &TopicIdPartition) -> Option<(&Brokers, BrokerId)> {
-        let state = image.partition(id).filter(|state| state.isr.len() == 1)?;
-        Some((self.brokers.get()?, state.leader))
-    }
-
     /// For a replica that the image has just taken from this broker.
     pub(super) fn needs_scrub(&self, image: &MetadataImage, partition: &Partition) -> bool {
         let has_records = partition.log().start_offset() < partition.log().end_offset();
-        has_records && !partition.is_handed_over() && self.lone_leader(image, &partition.id()).is_some()
+        // No other replica is in sync that could mend it.
+        let has_lone_leader = image.partition(&partition.id()).is_some_and(|state| state.isr.len() == 1);
+        has_records && !partition.is_handed_over() && has_lone_leader && self.brokers.get().is_some()
     }
 
     /// For a replica that the image has just taken from this broker: whether it must pass [`Self::fills_no_hole`].
@@ -350,8 +345,11 @@ impl ReplicaManager {
     /// Whether the partition can do without the stray's records. The next call goes on where this one has stopped.
     async fn is_leader_intact(&self, image: &MetadataImage, found: &Found) -> bool {
         let id = found.row.id;
-        let Some((brokers, leader)) = self.lone_leader(image, &id) else { return true };
         let Some(checks) = self.checks(&id) else { return false };
+        // Without a handover, all replicas in sync may have evicted records that the bucket no longer has.
+        let may_all_lack = image.archive(&id).is_some() && checks.handed_over_at.is_none();
+        let state = image.partition(&id).filter(|state| state.isr.len() == 1 || may_all_lack);
+        let (Some(brokers), Some(leader)) = (self.brokers.get(), state.map(|state| state.leader)) else { return true };
 
         let mut unread = checks.unread(leader, &found.row);
         if unread.is_empty() {

@@ -20,7 +20,7 @@ impl ReplicaManager {
             error!(
                 topic = topic_of(image, id),
                 partition = id.partition,
-                "the leader has damaged records that a former replica on this broker may still have, so that replica stays. Add this broker to the partition with `ottla reassign-partitions`: the leader then copies them. Or give them up with `ottla store repair` on the leader, and `ottla store strays --remove` here"
+                "the leader has damaged or evicted records that a former replica on this broker may still have, so that replica stays. Add this broker to the partition with `ottla reassign-partitions`: the leader then copies them. Or give them up with `ottla store repair` on the leader, and `ottla store strays --remove` here"
             );
         }
     }
