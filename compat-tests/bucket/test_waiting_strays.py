@@ -68,3 +68,20 @@ def test_a_removal_waits_for_a_former_replica_whose_object_is_lost(folder: Folde
         site.tool("nodes", "remove", 2, "--fewer-replicas", "--wait")
         former.kill()
         topic.check(range(300))
+
+
+@Schedule(seconds=15)
+def test_a_former_replica_that_has_missed_the_handover_asks_a_leader_with_followers(folder: FolderStore) -> None:
+    with Site(folder, outside=2) as site:
+        former = site.nodes[3]
+        topic = site.create("letters", WARM, replicas="1:2:3")
+        fill(topic, 1)
+        until_in_sync(topic, {1, 2, 3})
+        same(former.stop(), 0)
+        until_in_sync(topic, {1, 2})
+        site.reassign(topic, [1, 2])
+        eventually("the replica is removed", lambda: topic.described()["Partitions"][0]["ReplicaNodes"] == [1, 2])
+
+        site.restart(former)
+        site.tool("nodes", "remove", 3, "--fewer-replicas", "--wait")
+        assert "the leader has read its own copy" in former.log, "nobody has checked that the others have its records"
