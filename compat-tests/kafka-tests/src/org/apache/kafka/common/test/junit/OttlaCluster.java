@@ -101,9 +101,13 @@ class OttlaCluster implements ClusterInstance {
         }
     }
 
-    private static int freePort() throws IOException {
+    private int freePort() throws IOException {
         while (true) {
             int port = ThreadLocalRandom.current().nextInt(20_000, FIRST_PORT_OF_CLIENTS);
+            // No broker listens on these yet.
+            if (ports.containsValue(port) || controllerPorts.containsValue(port)) {
+                continue;
+            }
             try (ServerSocket socket = new ServerSocket(port, 1, InetAddress.getByName(HOST))) {
                 return socket.getLocalPort();
             } catch (java.net.BindException taken) {
