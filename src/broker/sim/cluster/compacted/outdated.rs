@@ -268,7 +268,10 @@ fn check_open_transactions(history: impl AsyncFn(u64)) {
 
 #[test]
 fn no_aborted_tombstone_comes_from_a_source_that_goes_back() {
-    check_open_transactions(async |seed| go_back_while_giving_values(seed, false).await);
+    let catches_up = |seed| archives::finding_in(seed, go_back_while_giving_values(seed, false));
+    assert_eq!((0..8).find_map(catches_up), None);
+
+    check_open_transactions(async |seed| go_back_while_giving_values(seed, true).await);
 }
 
 #[test]
