@@ -22,6 +22,7 @@
 //! Callers pass an image that contains everything that was committed before the start, so no partition in use is
 //! touched.
 
+mod holes;
 mod removal;
 mod reports;
 
@@ -39,7 +40,6 @@ use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
 use crate::bucket::BucketError;
 use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
-use crate::replica::holes::AskHoles;
 use crate::replica::scrub::{Scrub, Scrubbed};
 use crate::store::{Durability, Health, LocalId, PartitionRow, StateRow, StoreError, Write};
 use crate::types::{BrokerId, TopicIdPartition};
@@ -287,11 +287,6 @@ impl ReplicaManager {
         has_records && !partition.is_handed_over() && has_lone_leader && self.brokers.get().is_some()
     }
 
-    /// For a replica that the image has just taken from this broker: whether it must pass [`Self::fills_no_hole`].
-    pub(super) fn must_ask_for_holes(&self, image: &MetadataImage, partition: &Partition) -> bool {
-        self.brokers.get().is_some() && image.partition(&partition.id()).is_some() && partition.may_fill_holes()
-    }
-
     /// Whether the bucket and the leader have the stray's records now.
     async fn has_other_copy(&self, image: &MetadataImage, found: &Found) -> bool {
         let id = &found.row.id;
@@ -314,32 +309,6 @@ impl ReplicaManager {
             false
         });
         is_in_bucket && self.fills_no_hole(image, found).await && self.is_leader_intact(image, found).await
-    }
-
-    /// While this broker was away, a repair may have given up records that the stray has.
-    async fn fills_no_hole(&self, image: &MetadataImage, found: &Found) -> bool {
-        let PartitionRow { id, log_start_offset, log_end_offset, .. } = found.row;
-        let (Some(brokers), Some(state)) = (self.brokers.get(), image.partition(&id)) else { return true };
-        if !brokers.cluster.image().is_active(state.leader) {
-            return false;
-        }
-
-        let holes = match brokers.call(state.leader, &AskHoles { id }).await {
-            Ok(holes) => holes,
-            // An older version cannot say it.
-            Err(CallError::Unknown) => None,
-            Err(error) => {
-                debug!(partition = %id, %error, "a former replica stays until the leader answers");
-                return false;
-            }
-        };
-        let offsets = log_start_offset..log_end_offset;
-        let fills_hole = holes.is_some_and(|holes| holes.may_be_filled_by(self.options.broker_id, &offsets));
-        if fills_hole {
-            self.change_checks(&id, |checks| checks.is_leader_damaged = true);
-            self.report_given_up(image, &id);
-        }
-        !fills_hole
     }
 
     /// Whether the partition can do without the stray's records. The next call goes on where this one has stopped.
