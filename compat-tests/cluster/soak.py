@@ -1,5 +1,5 @@
 """One broker with a small disk budget, for a long time: old records go, keys repeat, topics come and go, and the process is killed again and again. At the end, everything that
-must be there is there. OTTLA_TEST_LONG=1 runs it for an hour.
+must be there is there. OTTLA_TEST_LONG=1 runs it for an hour. Without that, only the test of a cluster runs.
 """
 
 import contextlib

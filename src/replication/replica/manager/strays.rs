@@ -7,7 +7,8 @@
 //!
 //! The handover of a reassignment (`../handover.rs`) leaves out a broker that is away, which that broker cannot know. So
 //! each downloads the objects of a replica that has moved away, and keeps the replica if one is lost. A cancellation has no
-//! handover either. If only the leader is in sync after one of these, it first reads the records that the stray has.
+//! handover either. If only the leader is in sync after one of these, or the partition has used a bucket, the leader first
+//! reads the records that the stray has.
 //!
 //! A replica also stays while its partition is offline, and if it has missed an unclean election: no leader has
 //! compared its records with its own. And it stays while this broker's metadata may be old: the partition may have lost its

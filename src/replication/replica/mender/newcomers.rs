@@ -143,7 +143,7 @@ impl Attempt<'_> {
 
         // What such a one has given may be deleted values. The comparison drops them, unless all replicas have them.
         for gone in self.partition.damage().newcomers_in_progress.into_iter().filter(|id| !self.others.contains(id)) {
-            self.partition.set_in_progress(gone, false);
+            self.partition.set_newcomer_in_progress(gone, false);
         }
 
         let own_id = self.replicator.replicas.broker_id();
@@ -173,14 +173,14 @@ impl Attempt<'_> {
                 info!(topic = %partition.topic(), partition = partition.id().partition, source, "another replica has none of the given-up records that this one lacks");
                 return Ok(true);
             }
-            partition.set_in_progress(source, true);
+            partition.set_newcomer_in_progress(source, true);
         }
 
         // People take the next line for the sign that the newcomer may go.
         if self.is_compacted && !partition.is_mended() {
             return Ok(false);
         }
-        partition.set_in_progress(source, false);
+        partition.set_newcomer_in_progress(source, false);
         warn!(topic = %partition.topic(), partition = partition.id().partition, offsets = ?given_up.offsets, source, "copied records from another replica that a repair had given up. Consumers that have passed these offsets have missed them");
         Ok(true)
     }

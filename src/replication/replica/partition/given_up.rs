@@ -122,7 +122,7 @@ impl Partition {
         repaired.map(|repaired| repaired.join(noted.as_ref())).or(noted)
     }
 
-    /// All that this log goes on without, also if it is the only replica. Blocks.
+    /// The holes that repairs have left in this log. It reads the rows, because an only replica has not loaded them. Blocks.
     pub(in crate::replica) fn holes(&self) -> Result<Option<GivenUp>, LogError> {
         if !self.takes_returned_records() {
             return Ok(None);
@@ -138,12 +138,13 @@ impl Partition {
         Ok(holes.filter(|holes| holes.offsets.end > self.log.start_offset()))
     }
 
-    /// A coordinator or the registry would not notice them, and may have given their keys another meaning since.
+    /// Whether given-up records may come back into this topic. A coordinator or the registry has its state in memory, and
+    /// would not notice them.
     pub(in crate::replica) fn takes_returned_records(&self) -> bool {
         !is_internal(self.topic()) && **self.topic() != *SCHEMAS_TOPIC
     }
 
-    /// Ask after the read for a follower.
+    /// Call it after reading for a follower, so that it covers a hole that the mender has left during the read.
     pub fn has_holes_to_announce(&self) -> bool {
         self.look_at_damage(|damage| damage.given_up.is_some() || !damage.copied_holes.is_empty())
     }
@@ -152,14 +153,14 @@ impl Partition {
         self.leader_has_holes.store(true, Ordering::Release);
     }
 
-    /// Whether this log must stay until the leader has said that it has given up none of its records. A replica that is
-    /// out of sync may not have heard from a leader yet.
+    /// Whether this log may have records that the leader has given up. A replica that is out of sync may have missed the
+    /// leader's announcement.
     pub(in crate::replica) fn may_fill_holes(&self) -> bool {
         let has_records = self.log.start_offset() < self.log.end_offset();
         has_records && (self.leader_has_holes.load(Ordering::Acquire) || !self.is_counted_on.load(Ordering::Acquire))
     }
 
-    pub(in crate::replica) fn set_in_progress(&self, newcomer: BrokerId, is_in_progress: bool) {
+    pub(in crate::replica) fn set_newcomer_in_progress(&self, newcomer: BrokerId, is_in_progress: bool) {
         self.change_damage(|damage| {
             damage.newcomers_in_progress.retain(|other| *other != newcomer);
             damage.newcomers_in_progress.extend(is_in_progress.then_some(newcomer));
