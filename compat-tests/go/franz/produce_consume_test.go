@@ -178,8 +178,14 @@ func TestRecordsOfEverySizeUpToTheLimit(t *testing.T) {
 
 func TestAFetchWaitsForNewRecordsAndIsWoken(t *testing.T) {
 	t.Parallel()
-	top := topic(t, "wait", 8, nil)
+	const partitions = 8
+	top := topic(t, "wait", partitions, nil)
+	// The client's first fetch can leave out partitions, which then wait for its end. So each one delivers a record first.
+	for partition := range int32(partitions) {
+		fill(t, top, partition, 0, 1)
+	}
 	cl := client(t, kgo.ConsumeTopics(top), kgo.FetchMinBytes(1), kgo.FetchMaxWait(10*time.Second))
+	read(t, cl, partitions)
 	readNothing(t, cl, time.Second)
 	for i := 0; i < 5; i++ {
 		start := time.Now()
