@@ -145,6 +145,8 @@ struct Progress {
     /// The end of the log.
     written: OffsetWaiters,
     written_bytes: AtomicU64,
+    /// On a follower: `written_bytes` when the high watermark last moved.
+    committed_bytes: AtomicU64,
     /// The high watermark.
     committed: OffsetWaiters,
     /// Transactions between the last stable offset and the high watermark.
@@ -161,10 +163,12 @@ struct Progress {
 }
 
 impl Progress {
+    /// `bytes` is 0 if nobody has counted them, as on a new leader. The fetches then look for themselves.
     fn commit(&self, offset: i64, bytes: usize) {
         let before = self.committed.reached();
         self.committed.advance(offset, || ());
-        self.fetches.grew(bytes, self.unstable.committed(before, offset.max(before), bytes));
+        let stable_bytes = self.unstable.committed(before, offset.max(before), bytes);
+        if bytes == 0 && offset > before { self.fetches.interrupt() } else { self.fetches.grew(bytes, stable_bytes) }
     }
 
     /// Moves the high watermark as far as the other replicas allow. `end_offset` is the end of the log, which must not change meanwhile.
@@ -375,6 +379,7 @@ impl Partition {
             followers: Mutex::default(),
             written: OffsetWaiters::starting_at(row.log_end_offset),
             written_bytes: AtomicU64::new(0),
+            committed_bytes: AtomicU64::new(0),
             committed: OffsetWaiters::starting_at(row.log_start_offset),
             unstable: Unstable::default(),
             fetches: FetchWaiters::default(),

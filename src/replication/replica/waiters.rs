@@ -142,7 +142,7 @@ impl FetchWaiter {
         }
     }
 
-    /// The partition lost its leader or was deleted: the fetch answers now.
+    /// The fetch reads the partition again now, for example because that has lost its leader or was deleted.
     pub fn interrupt(&self, index: usize) {
         self.grew(index, i64::MAX / 2);
     }

@@ -517,7 +517,10 @@ impl Partition {
             self.note_match(leader_epoch);
             let committed = leader.high_watermark.min(log.end_offset());
             if committed > self.high_watermark() {
-                self.progress.commit(committed, 1);
+                // Waiting fetches need only an estimate, and it may be too high.
+                let written_bytes = self.written_bytes();
+                let earlier_bytes = self.progress.committed_bytes.swap(written_bytes, Ordering::Relaxed);
+                self.progress.commit(committed, written_bytes.saturating_sub(earlier_bytes) as usize);
             }
         }
 

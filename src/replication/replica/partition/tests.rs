@@ -11,6 +11,7 @@ use crate::metrics::Registry;
 use crate::protocol::record_batch::{BatchView, Batches, TimestampType, empty_batch, stamp};
 use crate::replica::followers::FollowerFetch;
 use crate::replica::truncated;
+use crate::replica::waiters::FetchWaiter;
 use crate::sim::memory_store::{Fault, MemoryStore};
 use crate::store::{LocalId, Write};
 use futures_util::FutureExt;
@@ -89,6 +90,28 @@ async fn a_sole_replica_commits_what_it_has_written() {
     let partition = open(&store);
     partition.set_leadership(&led_by(ME, 1, 1, 1));
     assert_eq!(partition.high_watermark(), 1);
+}
+
+#[tokio::test]
+async fn a_waiting_fetch_is_woken_for_records_that_were_written_in_an_earlier_epoch() {
+    let (_store, partition) = fixture();
+    partition.set_leadership(&led_by(ME, 0, 2, 2));
+    append_with(&partition, Acks::Leader).unwrap().done().await.unwrap();
+    partition.set_leadership(&led_by(ME, 1, 2, 2));
+    let waiter = FetchWaiter::new(1);
+    partition.register_fetch(0, false, &waiter);
+    assert_eq!((partition.high_watermark(), waiter.enough().now_or_never()), (0, None));
+
+    let fetch = FollowerFetch {
+        replica: 2,
+        broker_epoch: 7,
+        leader_epoch: 1,
+        fetch_offset: 1,
+        last_fetched_epoch: 0,
+        log_start_offset: 0,
+    };
+    partition.locate(&fetch).unwrap();
+    assert_eq!((partition.high_watermark(), waiter.enough().now_or_never()), (1, Some(())));
 }
 
 /// A broker that is shut down leaves all in-sync replicas, but goes on fetching until its process ends.

@@ -309,7 +309,7 @@ fn refused_whole(context: &RequestContext, request: &FetchRequest) -> FetchReply
     FetchReply { error_code, topics, session_id: request.session_id, ..FetchReply::default() }
 }
 
-/// Finds the partitions. A missing one gets its error, but the others still wait, as in Kafka.
+/// Finds the partitions. An unknown one gets its error, but the others still wait, as in Kafka.
 fn resolve(
     broker: &Arc<Broker>,
     context: &RequestContext,

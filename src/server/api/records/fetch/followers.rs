@@ -127,6 +127,11 @@ impl Session {
                 None => self.add(&partition),
             };
             if let Some(slot) = self.followed.get_mut(place) {
+                // The replica has left this broker and come back.
+                if let Some(former) = slot.take_if(|followed| !Arc::ptr_eq(&followed.partition, &partition)) {
+                    former.partition.unsubscribe(&self.changes);
+                    partition.subscribe(place, &self.changes);
+                }
                 let told = slot.as_ref().map_or(NOTHING_TOLD, |followed| followed.told);
                 *slot = Some(Followed { wanted, partition, told });
             }

@@ -38,10 +38,12 @@ impl Job<'_> {
     /// Reads the partitions, and waits if there is too little. Returns the reservation for the records in `reads`.
     pub async fn read_or_wait(&self, reads: &mut [Read]) -> Option<Reservation> {
         let began = Instant::now();
+        // As in Kafka. The consumer can look for the leader only after this answer.
+        let has_moved_partition = reads.iter().any(|read| read.must_answer() && !read.unresolved);
         let mut which: Vec<usize> = (0..self.readable.len()).collect();
         loop {
             let (answer_now, memory) = self.read_some(&which, reads).await;
-            if answer_now || self.readable.is_empty() {
+            if answer_now || has_moved_partition || self.readable.is_empty() {
                 return memory;
             }
             let is_cold = reads.iter().any(|read| read.download.is_some());
