@@ -36,6 +36,7 @@ tags! {
     Console = 20_020,
     Bucket = 20_030,
     LocalStarts = 20_031,
+    KnownLosses = 20_032,
     MakeRoom = 20_051,
     CleanEnd = 20_052,
     Scrub = 20_053,

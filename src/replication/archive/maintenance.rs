@@ -62,7 +62,7 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
         let has_vanished = archiver.replicas.bucket().is_some_and(|bucket| bucket.objects().has_vanished());
         let was_gone = std::mem::replace(&mut maintenance.has_vanished, has_vanished);
         for partition in archiver.replicas.partitions().iter().filter(|partition| partition.archive().is_some()) {
-            // A log that is new, or from 0.2.0, has not stored a claim.
+            // A new log has not stored a claim.
             let handled_claim = partition.handled_claim().unwrap_or(earlier_claim);
             let is_claimed = may_upload && handled_claim != claim;
             if has_vanished || is_claimed {

@@ -4,6 +4,7 @@ mod builder;
 mod copies;
 mod eviction;
 pub mod keeper;
+pub mod known_losses;
 pub mod local_starts;
 mod maintenance;
 mod marker_search;
@@ -107,6 +108,7 @@ impl Archiver {
             retention::keep(&archiver),
             eviction::keep(&archiver),
             local_starts::keep(&archiver),
+            known_losses::keep(&archiver),
             recovery::keep(&archiver),
             maintenance::keep(&archiver),
             maintenance::report_losses(&archiver)

@@ -1,10 +1,11 @@
 //! What this broker's partitions share with the room `archive`, which does the work: what they need, and how it goes.
 
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::gathered::Gathered;
@@ -42,7 +43,11 @@ pub struct Archiving {
     pub(crate) report: Mutex<Report>,
     /// Offsets whose objects `ottla bucket check` has found missing or damaged, in any partition of the cluster.
     pub(crate) found_lost: Gathered<(TopicIdPartition, i64)>,
+    /// Wakes `archive/known_losses.rs`.
+    pub(crate) look_has_failed: Notify,
     silence: Mutex<Option<Silence>>,
+    /// The partitions whose other replicas know of no lost object, and the start of the silence in which they said so.
+    without_losses: Mutex<Option<(Instant, BTreeSet<TopicIdPartition>)>>,
 }
 
 /// Looks at the bucket that have failed in a row.
@@ -136,6 +141,25 @@ impl Archiving {
         let ongoing = silence.filter(|silence| began < silence.last + 2 * ASKED_AGAIN_AFTER);
         let since = ongoing.map_or(began, |silence| silence.since);
         *silence = (!is_answered).then(|| Silence { since, last: Instant::now() });
+        if !is_answered {
+            self.look_has_failed.notify_one();
+        }
+    }
+
+    /// Since when the evictions get no answer from the bucket. `None` also if they have stopped asking.
+    pub(crate) fn silent_since(&self) -> Option<Instant> {
+        let silence = *self.silence.lock();
+        silence.filter(|silence| silence.last.elapsed() < 2 * ASKED_AGAIN_AFTER).map(|silence| silence.since)
+    }
+
+    pub(crate) fn note_partitions_without_losses(&self, silent_since: Instant, ids: BTreeSet<TopicIdPartition>) {
+        *self.without_losses.lock() = Some((silent_since, ids));
+    }
+
+    /// Whether the other replicas have said so in this outage.
+    pub(super) fn others_know_no_loss(&self, id: &TopicIdPartition) -> bool {
+        let silent_since = self.silent_since();
+        self.without_losses.lock().as_ref().is_some_and(|(since, ids)| Some(*since) == silent_since && ids.contains(id))
     }
 
     /// Whether the bucket only does not answer. One that is gone, or is not mounted, may have lost everything.

@@ -32,7 +32,7 @@ pub(super) async fn ask<C: Call>(
 }
 
 /// As [`ask`], for any broker. The error says why there is no answer.
-pub(super) async fn ask_replica<C: Call>(
+pub(crate) async fn ask_replica<C: Call>(
     leaders: &dyn Leaders,
     broker: BrokerId,
     call: &C,

@@ -3,7 +3,7 @@
 
 pub mod archiving;
 mod arrivals;
-mod ask_leader;
+pub(crate) mod ask_leader;
 mod chosen;
 pub mod clock_jumps;
 pub mod compactor;

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::{Process, Processes, now};
 use crate::api::request::error_code::ErrorCode;
-use crate::archive::local_starts;
+use crate::archive::{known_losses, local_starts};
 use crate::client::calls::{Call, Payload};
 use crate::cluster::quorum::quorum_world::Wires;
 use crate::cluster::{ApiError, Cluster};
@@ -130,6 +130,7 @@ impl Leaders for Network {
                     .or_else(|| answer_call(&request, |question| holes::answer(replicas, question)))
                     .or_else(|| answer_call(&request, |wish| lost_commits::answer(replicas, wish)))
                     .or_else(|| answer_call(&request, |question| local_starts::answer(replicas, question)))
+                    .or_else(|| answer_call(&request, |question| known_losses::answer(replicas, question)))
                     .expect("a call that followers make")
             };
             let response = process.life.run(answer).await;

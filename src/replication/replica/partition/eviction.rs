@@ -42,6 +42,8 @@ const SEEN_FOR: Duration = Duration::from_millis(200);
 const VERIFIED_FOR: Duration = Duration::from_secs(12 * 3600);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const MOST_SUSPECTS: usize = 4096;
+/// Differs from the round of every claim.
+const NO_CLAIM: i64 = -1;
 /// Enough for a follower to start over after the archive, and to fetch again.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 
@@ -53,7 +55,7 @@ struct Findings {
     /// When the log last told of an object that cannot be read.
     warned_at: Option<Instant>,
     suspects: BTreeSet<i64>,
-    /// The round of that claim. `None` until the archiver first sees this log.
+    /// The round of that claim. `None` until the archiver first sees a log that began empty.
     handled_claim: Option<i64>,
     /// Whether the archive should be compared with the bucket at once.
     wants_audit: bool,
@@ -107,7 +109,8 @@ impl Partition {
     pub(super) fn resume_findings(&self, suspects: Vec<i64>, handled_claim: Option<i64>) {
         let mut findings = self.archive.evidence.0.lock();
         findings.suspects.extend(suspects);
-        findings.handled_claim = handled_claim;
+        // The log may be from 0.2.0, which has stored neither. Then it may have missed any claim.
+        findings.handled_claim = handled_claim.or((findings.end_at_start > 0).then_some(NO_CLAIM));
     }
 
     pub(crate) fn handled_claim(&self) -> Option<i64> {
@@ -258,11 +261,13 @@ impl Partition {
     }
 
     /// Only the footers tell which other offsets share the object of a suspect one. So any suspect stops this. So does
-    /// a claim that this replica has not handled: the bucket may be a new one.
+    /// a claim that this replica has not handled: the bucket may be a new one. And it may have missed a report of a loss.
     fn may_evict_unseen(&self, known: &Known) -> bool {
         let claim = known.archiving.claim_round.load(Ordering::Acquire);
         let has_missed_claim = self.handled_claim().is_some_and(|handled| handled != claim);
-        !has_missed_claim && !self.is_suspect(0..i64::MAX) && !self.may_end_with_lost_records(&known.archive)
+        let others_know_no_loss = self.leadership().replicas == 1 || known.archiving.others_know_no_loss(&self.id());
+        let is_loss_ruled_out = others_know_no_loss && !has_missed_claim && !self.is_suspect(0..i64::MAX);
+        is_loss_ruled_out && !self.may_end_with_lost_records(&known.archive)
     }
 
     /// The local start after an eviction by `retention`.

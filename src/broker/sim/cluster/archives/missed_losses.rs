@@ -5,7 +5,8 @@ use super::last_copies::LARGEST;
 use super::*;
 use crate::cluster::metadata::owner::OwnerChange;
 use crate::cluster::metadata::record::Record;
-use crate::store::Retention;
+use crate::replica::rows;
+use crate::store::{Durability, LogStore, Retention, Write};
 
 const EVERYTHING: Retention =
     Retention { older_than_ms: None, keep_bytes: Some(0), end_offset: i64::MAX, untimed_end_offset: 0 };
@@ -62,8 +63,7 @@ impl History {
 
     /// The last copy stays, and goes to the bucket after the outage. Then a full disk evicts in an outage again.
     async fn check_return(mut self) {
-        // The others repeat their report with a backoff.
-        assert!(!self.evicts_in_outage(Duration::from_secs(20)).await, "the last copy is gone");
+        assert!(!self.evicts_in_outage(Duration::from_secs(1)).await, "the last copy is gone");
 
         self.remote.set_faults(delays(10));
         sleep(Duration::from_secs(15)).await;
@@ -114,20 +114,67 @@ fn a_hole_that_only_an_audit_has_found_is_not_forgotten_with_a_restart() {
 }
 
 #[test]
-fn a_replica_that_has_missed_a_claim_evicts_nothing_unseen() {
+fn a_loss_that_only_a_follower_knows_keeps_the_last_copy() {
     let history = async {
-        let mut history = History::without_largest_disk(&[LARGEST]).await;
-        for (key, _) in history.objects_of(0) {
-            history.remote.objects.remove(&key);
-        }
+        let mut history = History::without_largest_disk(&[1, 3, LARGEST]).await;
+        let lost = history.lose_first_object();
+        // A follower reports nothing that the bucket has not confirmed.
+        history.remote.set_faults(Faults::OUTAGE);
+        let follower = if history.leader() == 1 { 3 } else { 1 };
+        history.replica_on(follower).suspect(lost.start);
+        history.check_return().await;
+    };
+    assert_eq!(finding_in(1, history), None);
+}
 
-        let claimed_in = history.image().owner().first_round;
-        let claim = |image: &MetadataImage| {
-            Some(Record::OwnerChanged(OwnerChange::Confirmed { base: image.owner().confirmed?, is_first: true }))
-        };
-        history.decide(claim).await;
-        sleep(Duration::from_secs(1)).await;
-        assert_ne!(history.image().owner().first_round, claimed_in);
+#[test]
+fn a_follower_that_is_down_stops_no_eviction_in_an_outage() {
+    let history = async {
+        let mut history = History::without_largest_disk(&[1, 3, LARGEST]).await;
+        // The quorum needs two of the three.
+        history.world.start(LARGEST).await;
+        sleep(Duration::from_secs(4)).await;
+        history.world.stop(3).await;
+        history.world.stop(LARGEST).await;
+
+        assert!(history.evicts_in_outage(Duration::from_secs(8)).await);
+        for id in [1, LARGEST] {
+            history.world.kill(id).await;
+        }
+    };
+    assert_eq!(finding_in(1, history), None);
+}
+
+/// The only replica is down.
+async fn claim_empty_bucket() -> History {
+    let mut history = History::without_largest_disk(&[LARGEST]).await;
+    for (key, _) in history.objects_of(0) {
+        history.remote.objects.remove(&key);
+    }
+
+    let claimed_in = history.image().owner().first_round;
+    let claim = |image: &MetadataImage| {
+        Some(Record::OwnerChanged(OwnerChange::Confirmed { base: image.owner().confirmed?, is_first: true }))
+    };
+    history.decide(claim).await;
+    sleep(Duration::from_secs(1)).await;
+    assert_ne!(history.image().owner().first_round, claimed_in);
+    history
+}
+
+#[test]
+fn a_replica_that_has_missed_a_claim_evicts_nothing_unseen() {
+    assert_eq!(finding_in(1, async { claim_empty_bucket().await.check_return().await }), None);
+}
+
+#[test]
+fn a_log_of_0_2_0_that_has_missed_a_claim_evicts_nothing_unseen() {
+    let history = async {
+        let history = claim_empty_bucket().await;
+        let log = history.world.stored(LARGEST, 0).expect("a log");
+        let write = Write::State { local_id: log.local_id, state: vec![rows::row(rows::HANDLED_CLAIM, None)] };
+        log.disk.submit(write, Durability::Synced, Box::new(|_| {})).expect("a disk");
+        history.world.settle();
         history.check_return().await;
     };
     assert_eq!(finding_in(1, history), None);

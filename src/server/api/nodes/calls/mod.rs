@@ -20,7 +20,7 @@ use crate::api::records::streams_purge;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::code_and_message;
 use crate::api::{Broker, subject_rights};
-use crate::archive::local_starts;
+use crate::archive::{known_losses, local_starts};
 use crate::client::calls::{self, Call, CallError, Tag};
 use crate::cluster::ApiError;
 use crate::replica::compactor::clean_ends;
@@ -45,6 +45,7 @@ async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: B
             answer.inspect(|json| bucket::report_faults(broker, json))
         }
         Tag::LocalStarts => call.answer(|question| ready(local_starts::answer(&broker.replicas, question))).await,
+        Tag::KnownLosses => call.answer(|question| ready(known_losses::answer(&broker.replicas, question))).await,
         Tag::Join => call.answer(|asked| join::answer(broker, asked)).await,
         Tag::MakeRoom => call.answer(|wanted| ready(make_room::answer(broker, wanted))).await,
         Tag::CleanEnd => call.answer(|question| clean_ends::answer(&broker.replicas, question)).await,
