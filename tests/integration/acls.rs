@@ -5,7 +5,8 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::{
-    CreateAclsRequest, DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeProducersRequest,
+    CreateAclsRequest, DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest,
+    DescribeProducersRequest,
 };
 
 use crate::broker::{Embedded, Process};
@@ -101,6 +102,25 @@ fn a_topic_that_is_being_created_cannot_be_deleted_without_the_right() {
             }
         });
     }
+}
+
+/// Ottla's own calls are tagged fields of DescribeCluster. The answer to a known one repeats its tag.
+#[test]
+fn a_client_without_rights_can_make_none_of_the_calls_between_nodes() {
+    let broker = Embedded::start(&[AUTHORIZER]);
+    let mut client = broker.client();
+    // The bucket's call is parsed first, because its right depends on the task.
+    let question = r#"{"id": "00000000-0000-0000-0000-000000000001", "task": "Claim"}"#;
+
+    let mut known = 0;
+    for tag in 20_000..20_200 {
+        let answer = client.call(1, &DescribeClusterRequest::default().with_unknown_tagged_field(tag, question.into()));
+        if answer.unknown_tagged_fields.contains_key(&tag) {
+            assert_eq!(answer.error_code, ResponseError::ClusterAuthorizationFailed.code(), "{tag}: {answer:?}");
+            known += 1;
+        }
+    }
+    assert!(known >= 23, "only {known} calls were tried");
 }
 
 #[test]
