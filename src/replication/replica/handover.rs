@@ -187,8 +187,9 @@ impl Verifier {
         let is_new = partition.has_unverified_log();
         // While the archive is deleted, a new replica is asked again once it is in sync (`decide/shrinking.rs`).
         let loses_archive = !is_new && partition.config().remote == RemoteStorage::Delete && partition.is_tiered();
-        let needs_disk = loses_archive || !partition.untiered_gap().is_empty();
-        let Some(state) = image.partition(&id).filter(|_| needs_disk) else { return Ok(()) };
+        let gap = partition.untiered_gap();
+        let Some(state) = image.partition(&id).filter(|_| loses_archive || !gap.is_empty()) else { return Ok(()) };
+        let needed_from = if loses_archive { partition.start_offset() } else { gap.start };
 
         let Replicator { replicas, leaders, .. } = &*self.replicator;
         let mut connections = Connections::new(&**leaders, image, replicas.broker_id(), id);
@@ -202,7 +203,7 @@ impl Verifier {
                 continue;
             }
 
-            let start_offset = local_start(&mut connections, broker, partition.start_offset()).await?;
+            let start_offset = local_start(&mut connections, broker, needed_from).await?;
             if start_offset < partition.log().start_offset() {
                 partition.note_older_start(start_offset);
                 return Err(Obstacle::OlderRecords(broker));
