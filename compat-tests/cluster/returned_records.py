@@ -9,6 +9,7 @@ from disks import store
 from losses import RECORDS, create, log_dirs, write
 from nodes import Cluster, Node, eventually, pause, resume, tool
 from old_copies import reassign
+from raw_batches import ask
 from removed_strays import until_described, until_down
 from replication import until_in_sync
 from runner import Schedule
@@ -18,6 +19,9 @@ from scrubs import OFTEN, rot
 SETTINGS = OFTEN | {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500, "log.cleaner.backoff.ms": 100}
 MENDED = "has all records again"
 COPIED = "that a repair had given up"
+HAS_NONE = "none of the given-up records"
+STAYS = "a repair has given up records"
+DELETED = "deleted partitions"
 
 
 def transact(controller: Node) -> None:
@@ -38,10 +42,10 @@ def write_with_keys(node: Node, topic: str, name: str) -> None:
 
 
 @contextlib.contextmanager
-def last_copy_on_a_dead_node(has_transactions: bool = False, is_compacted: bool = False) -> Iterator[tuple[Cluster, list[str]]]:
+def last_copy_on_a_dead_node(has_transactions: bool = False, is_compacted: bool = False, nodes: int = 3) -> Iterator[tuple[Cluster, list[str]]]:
     """Also gives what was written."""
-    with Cluster(voters=1, outside=2, settings=SETTINGS) as cluster:
-        controller, damaged, dead = cluster.nodes.values()
+    with Cluster(voters=1, outside=nodes - 1, settings=SETTINGS) as cluster:
+        controller, damaged, dead, *_ = cluster.nodes.values()
         create(controller, "records", "2:3", *(["--config", "cleanup.policy=compact"] if is_compacted else []))
         send = write_with_keys if is_compacted else write
         send(controller, "records", "old")
@@ -260,7 +264,22 @@ def test_a_repaired_only_replica_gets_its_records_from_a_former_replica_that_is_
         check_served_without_node_3(cluster, written)
 
 
-def give_up_compacted_records(cluster: Cluster) -> None:
+@Schedule(seconds=20)
+def test_a_former_replica_goes_once_a_repaired_only_replica_has_taken_its_records() -> None:
+    with last_copy_on_a_dead_node() as (cluster, written):
+        controller, repaired, former = cluster.nodes.values()
+        give_up_records(cluster)
+        cluster.restart(former)
+        reassign(controller, "--execute", [2, 3])
+        until_copied(cluster, repaired)
+
+        seen = len(former.log)
+        reassign(controller, "--execute", [2])
+        assert not is_kept(former, seen)
+        assert values(controller) == written
+
+
+def give_up_records(cluster: Cluster) -> None:
     controller = cluster.nodes[1]
     unregister(cluster)
     reassign(controller, "--execute", [2])
@@ -269,11 +288,70 @@ def give_up_compacted_records(cluster: Cluster) -> None:
     check_hole_is_passed(controller)
 
 
+def copy_hole(cluster: Cluster, follower: Node) -> None:
+    give_up_records(cluster)
+    reassign(cluster.nodes[1], "--execute", [2, follower.node_id])
+    eventually("the follower is asked", lambda: HAS_NONE in cluster.nodes[2].log, 30)
+
+
+def assign_while_down(controller: Node, replicas: list[int]) -> None:
+    """The tool takes only brokers that run."""
+    topics = [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "Replicas": replicas}]}]
+    answer = ask(controller, "AlterPartitionReassignments", 0, {"TimeoutMs": 20_000, "Topics": topics})
+    assert answer["Responses"][0]["Partitions"][0]["ErrorCode"] == 0, answer
+
+
+def is_kept(former: Node, seen: int = 0) -> bool:
+    """Waits until the node has decided about its former replica. `seen` characters of its log do not count."""
+    eventually("it goes or stays", lambda: DELETED in former.log[seen:] or STAYS in former.log[seen:], 90)
+    return STAYS in former.log[seen:]
+
+
+@Schedule(seconds=25)
+def test_the_former_replicas_of_a_repaired_partition_go_when_it_moves() -> None:
+    with last_copy_on_a_dead_node(nodes=4) as (cluster, _):
+        follower, leader, _, new = cluster.nodes.values()
+        copy_hole(cluster, follower)
+        reassign(follower, "--execute", [new.node_id])
+        assert not is_kept(leader) and not is_kept(follower)
+
+
+@Schedule(seconds=35)
+def test_a_former_replica_stays_until_a_follower_that_was_down_has_taken_its_records_too() -> None:
+    with last_copy_on_a_dead_node(nodes=4) as (cluster, written):
+        controller, leader, former, follower = cluster.nodes.values()
+        copy_hole(cluster, follower)
+        assert leader.stop() == 0
+        cluster.restart(leader)
+        until_in_sync(cluster, 2, "records")
+        assert follower.stop() == 0
+        cluster.restart(former)
+        assign_while_down(controller, [2, 4, 3])
+        until_copied(cluster, leader)
+
+        # It leaves the partition before the follower can ask it.
+        pause(former)
+        until_down(controller, former)
+        cluster.restart(follower)
+        until_in_sync(cluster, 2, "records")
+        reassign(controller, "--execute --additional", [2, 4])
+        until_described(controller, r"\tReplicas: 2,4\t")
+        seen = len(former.log)
+        resume(former)
+        assert is_kept(former, seen)
+
+        reassign(controller, "--execute", [2, 4, 3])
+        until_copied(cluster, follower)
+        assert former.stop() == leader.stop() == 0
+        until_described(controller, r"Leader: 4\t")
+        assert values(controller) == written
+
+
 @Schedule(seconds=20)
 def test_a_copy_of_a_compacted_log_gets_the_records_of_its_hole() -> None:
     with last_copy_on_a_dead_node(is_compacted=True) as (cluster, written):
         controller, _, dead = cluster.nodes.values()
-        give_up_compacted_records(cluster)
+        give_up_records(cluster)
         reassign(controller, "--execute", [1])
         until_described(controller, r"\tReplicas: 1\t")
 
@@ -288,7 +366,7 @@ def test_a_copy_of_a_compacted_log_gets_the_records_of_its_hole() -> None:
 def test_a_compacted_log_that_is_copied_anew_saves_the_records_of_a_hole_for_good() -> None:
     with last_copy_on_a_dead_node(is_compacted=True) as (cluster, _):
         controller, damaged, dead = cluster.nodes.values()
-        give_up_compacted_records(cluster)
+        give_up_records(cluster)
         purges = "segment.ms=1,min.cleanable.dirty.ratio=0,delete.retention.ms=1"
         tool("configs", "--alter", "--topic", "records", "--add-config", purges, node=controller)
         producer = Producer({"bootstrap.servers": controller.bootstrap, "log_level": 0})

@@ -445,7 +445,7 @@ impl Session {
         }
     }
 
-    /// Drops the records of a partition if they have a gap, and the leader does not say why.
+    /// Drops the records of a partition if they have a gap, and the leader does not say why, or may have filled it meanwhile.
     async fn ask_about_gaps(
         &mut self,
         answers: impl Iterator<Item = (Uuid, PartitionData)>,
@@ -459,11 +459,12 @@ impl Session {
                 continue;
             };
             let has_time = Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + GAP_QUESTIONS_FOR);
+            let earlier = followed.gap_causes.take();
             followed.gap_causes = match has_time {
                 true => gap_causes::ask(&*replicator.leaders, &followed.partition, followed.leader_epoch).await.ok(),
                 false => None,
             };
-            if followed.gap_causes.is_none() {
+            if followed.gap_causes.as_ref().is_none_or(|causes| causes.has_asked_since(earlier.as_ref())) {
                 data.error_code = ResponseError::ReplicaNotAvailable.code();
             }
         }

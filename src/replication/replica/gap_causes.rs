@@ -3,6 +3,7 @@
 //! 0.2.0. In a compacted topic, it asks only a leader that announces holes (`holes.rs`).
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::leaders::Leaders;
@@ -13,7 +14,7 @@ use crate::cluster::ApiError;
 use crate::log::LogError;
 use crate::log::patch::is_stand_in;
 use crate::protocol::record_batch::Batches;
-use crate::types::{LeaderEpoch, TopicIdPartition};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 #[derive(Serialize, Deserialize)]
 pub struct AskGapCauses {
@@ -32,6 +33,8 @@ pub struct GapCauses {
     pub epochs_in_holes: Option<EpochStarts>,
     /// The holes of a topic that is or was compacted. They may lie among the gaps of compaction.
     pub compacted_holes: Option<GivenUp>,
+    /// The holes of any other topic, as far as the leader has a note of them.
+    pub noted_holes: Option<GivenUp>,
 }
 
 /// Where leader epochs begin among some offsets.
@@ -43,7 +46,24 @@ pub struct EpochStarts {
 
 impl GapCauses {
     pub const UNKNOWN: Self =
-        Self { purged_end: 0, holes_from: i64::MAX, epochs_in_holes: None, compacted_holes: None };
+        Self { purged_end: 0, holes_from: i64::MAX, epochs_in_holes: None, compacted_holes: None, noted_holes: None };
+
+    /// Whether the leader has asked a replica for its holes since then. Records that it has sent before may lack what that
+    /// replica gave, and a follower that takes them would count it as asked too.
+    pub(super) fn has_asked_since(&self, earlier: Option<&Self>) -> bool {
+        let was_asked = |broker| earlier.is_some_and(|earlier| earlier.asked().any(|other| other == broker));
+        !self.asked().all(was_asked)
+    }
+
+    fn asked(&self) -> impl Iterator<Item = BrokerId> {
+        self.compacted_holes.iter().chain(&self.noted_holes).flat_map(|holes| holes.asked.iter().copied())
+    }
+
+    /// The replicas that need not be asked for a hole that comes from this leader. It has all that they had.
+    pub(super) fn asked_for(&self, hole: &Range<i64>, leader: BrokerId) -> BTreeSet<BrokerId> {
+        let noted = self.noted_holes.iter().filter(|holes| holes.overlaps(hole));
+        noted.flat_map(|holes| holes.asked.iter().copied()).chain([leader]).collect()
+    }
 
     /// A follower learns of an epoch from its first batch, so it misses one that begins in a gap. A repair leaves an empty
     /// batch there, but one of 0.2.0 does not.

@@ -133,7 +133,9 @@ impl Partition {
         let place = self.log.place();
         let rows = rows::read(&*place.store, place.local_id)?;
 
-        let stored = rows.suffixes(rows::COPIED_HOLES).filter_map(GivenUp::parse).chain(self.given_up_in(&rows));
+        // The rows of a former only replica say until its next start that it has asked nobody.
+        let given_up = self.given_up().or_else(|| self.given_up_in(&rows));
+        let stored = rows.suffixes(rows::COPIED_HOLES).filter_map(GivenUp::parse).chain(given_up);
         let holes = GivenUp::join_all(stored.chain(copied));
         Ok(holes.filter(|holes| holes.offsets.end > self.log.start_offset()))
     }
@@ -200,11 +202,13 @@ impl Partition {
             .look_at_damage(|damage| GivenUp::join_all(damage.given_up.iter().chain(&damage.copied_holes).cloned()));
         let first_hole = holes.as_ref().map_or(i64::MAX, |holes| holes.offsets.start);
         let holes_from = purged_end.min(first_hole).max(compacted_end);
-        let compacted_holes = if self.is_or_was_compacted() { self.holes()? } else { None };
+        let (compacted_holes, noted_holes) =
+            if self.is_or_was_compacted() { (self.holes()?, None) } else { (None, holes.clone()) };
 
         let known = holes.filter(|holes| !holes.may_hide_epochs);
         let epochs_in_holes = known.map(|holes| self.epoch_starts(holes.offsets)).transpose()?;
-        Ok(GapCauses { purged_end: purged_end.min(compacted_end), holes_from, epochs_in_holes, compacted_holes })
+        let purged_end = purged_end.min(compacted_end);
+        Ok(GapCauses { purged_end, holes_from, epochs_in_holes, compacted_holes, noted_holes })
     }
 
     fn epoch_starts(&self, offsets: Range<i64>) -> Result<EpochStarts, LogError> {
@@ -241,19 +245,19 @@ impl Partition {
         }
 
         let mut next_offset = self.log.next_offset();
-        let mut offsets: Option<Range<i64>> = None;
-        let mut may_hide_epochs = false;
+        let mut holes = Vec::new();
         for batch in Batches::new(records).map_while(Result::ok) {
             let end_offset = batch.header.last_offset() + 1;
             let is_hole = batch.header.base_offset > next_offset || is_stand_in(&batch.header);
             if is_hole && next_offset >= causes.holes_from {
                 // With the batch behind it, which may be a stand-in.
-                offsets = Some(offsets.map_or(next_offset, |known| known.start)..end_offset);
-                may_hide_epochs |= causes.may_hide_epoch(next_offset..batch.header.base_offset);
+                let offsets = next_offset..end_offset;
+                let may_hide_epochs = causes.may_hide_epoch(next_offset..batch.header.base_offset);
+                holes.push(GivenUp { asked: causes.asked_for(&offsets, leader), offsets, may_hide_epochs });
             }
             next_offset = next_offset.max(end_offset);
         }
-        offsets.map(|offsets| GivenUp { offsets, asked: [leader].into(), may_hide_epochs })
+        GivenUp::join_all(holes)
     }
 
     pub(super) fn resume_copied_holes(&self, rows: &rows::Rows) {
@@ -305,11 +309,33 @@ mod tests {
 
         let restarted = open(&store);
         assert_eq!(restarted.find_gap(), None);
-        assert_eq!(
-            restarted.copied_holes(),
-            [GivenUp { offsets: 0..11, asked: [LEADER].into(), may_hide_epochs: true }]
-        );
-        assert_eq!(restarted.gap_causes(), Ok(causes));
+        let holes = GivenUp { offsets: 0..11, asked: [LEADER].into(), may_hide_epochs: true };
+        assert_eq!(restarted.copied_holes(), std::slice::from_ref(&holes));
+        assert_eq!(restarted.gap_causes(), Ok(GapCauses { noted_holes: Some(holes), ..causes }));
+    }
+
+    #[tokio::test]
+    async fn a_copy_takes_over_whom_its_leader_has_asked_for_this_hole() {
+        for (offsets, asked) in [(0..10, vec![LEADER, 4]), (20..30, vec![LEADER])] {
+            let (_store, partition) = fixture();
+            let noted_holes = Some(GivenUp { offsets, asked: [4].into(), may_hide_epochs: false });
+            copy_gap(&partition, GapCauses { holes_from: 0, noted_holes, ..GapCauses::UNKNOWN }).await;
+
+            assert_eq!(partition.copied_holes()[0].asked, BTreeSet::from_iter(asked));
+        }
+    }
+
+    #[test]
+    fn records_are_fetched_again_if_the_leader_may_have_filled_their_hole_since() {
+        let asked = |brokers: &[BrokerId]| {
+            let holes = GivenUp { offsets: 0..10, asked: brokers.iter().copied().collect(), may_hide_epochs: false };
+            GapCauses { noted_holes: Some(holes), ..GapCauses::UNKNOWN }
+        };
+
+        assert!(asked(&[2]).has_asked_since(None));
+        assert!(asked(&[2, 4]).has_asked_since(Some(&asked(&[2]))));
+        assert!(!asked(&[2]).has_asked_since(Some(&asked(&[2]))));
+        assert!(!GapCauses::UNKNOWN.has_asked_since(None));
     }
 
     #[tokio::test]

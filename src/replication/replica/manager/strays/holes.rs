@@ -1,5 +1,6 @@
 //! A stray stays if it may have records that its partition has given up (`replica/holes.rs`).
 
+use std::iter::once;
 use tracing::debug;
 
 use super::{Found, Partition, ReplicaManager};
@@ -18,25 +19,34 @@ impl ReplicaManager {
     pub(super) async fn fills_no_hole(&self, image: &MetadataImage, found: &Found) -> bool {
         let PartitionRow { id, log_start_offset, log_end_offset, .. } = found.row;
         let (Some(brokers), Some(state)) = (self.brokers.get(), image.partition(&id)) else { return true };
-        if !brokers.cluster.image().is_active(state.leader) {
-            return false;
-        }
+        let offsets = log_start_offset..log_end_offset;
 
-        let holes = match brokers.call(state.leader, &AskHoles { id }).await {
-            Ok(holes) => holes,
-            // An older version cannot say it.
-            Err(CallError::Unknown) => None,
-            Err(error) => {
-                debug!(partition = %id, %error, "a former replica stays until the leader answers");
+        // Each replica takes returned records for itself, so a follower may still lack what its leader has got.
+        let followers = state.replicas.iter().copied().filter(|replica| *replica != state.leader);
+        for replica in once(state.leader).chain(followers.filter(|replica| image.expects_broker(*replica))) {
+            if !brokers.cluster.image().is_active(replica) {
                 return false;
             }
-        };
-        let offsets = log_start_offset..log_end_offset;
-        let fills_hole = holes.is_some_and(|holes| holes.may_be_filled_by(self.options.broker_id, &offsets));
-        if fills_hole {
-            self.change_checks(&id, |checks| checks.is_leader_damaged = true);
-            self.report_given_up(image, &id);
+            let holes = match brokers.call(replica, &AskHoles { id }).await {
+                Ok(holes) => holes,
+                // An older version cannot say it.
+                Err(CallError::Unknown) => None,
+                Err(error) => {
+                    debug!(partition = %id, replica, %error, "a former replica stays until the others answer");
+                    return false;
+                }
+            };
+
+            match holes.filter(|holes| holes.overlaps(&offsets)) {
+                None if replica == state.leader => break,
+                Some(holes) if holes.may_be_filled_by(self.options.broker_id, &offsets) => {
+                    self.change_checks(&id, |checks| checks.is_leader_damaged = true);
+                    self.report_given_up(image, &id);
+                    return false;
+                }
+                _ => {}
+            }
         }
-        !fills_hole
+        true
     }
 }
