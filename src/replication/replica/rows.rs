@@ -1,6 +1,7 @@
 //! Numbers that the store keeps for a whole partition, by name.
 
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::log::epochs::Epochs;
@@ -39,6 +40,8 @@ pub const GIVEN_UP: &[u8] = b"given-up";
 /// Holes that came from the leader, until they are part of [`GIVEN_UP`]. Their description follows in the key, so that
 /// the fetcher and the mender never overwrite each other's rows.
 pub const COPIED_HOLES: &[u8] = b"copied-holes";
+/// A replica has given records for the holes of this compacted log. Its broker id follows.
+const FILLED_BY: &[u8] = b"filled-by";
 /// The first damaged offset, until the log is mended. The next start searches the log from there.
 pub const AWAITED_FROM: &[u8] = b"awaited-from";
 /// Set if the log may have been longer before the repair.
@@ -95,6 +98,10 @@ pub fn follows_replica(broker: BrokerId, from_offset: Option<i64>) -> StateRow {
     with_suffix(FOLLOWS_REPLICA, &broker.to_be_bytes(), from_offset)
 }
 
+pub fn filled_by(broker: BrokerId) -> StateRow {
+    with_suffix(FILLED_BY, &broker.to_be_bytes(), Some(1))
+}
+
 pub fn suspect(offset: i64, is_suspect: bool) -> StateRow {
     with_suffix(SUSPECT, &offset.to_be_bytes(), is_suspect.then_some(1))
 }
@@ -126,6 +133,10 @@ pub struct StoredOffsets {
 impl Rows {
     pub fn standing(&self) -> Standing {
         Standing::of(&self.0)
+    }
+
+    pub fn filled_by(&self) -> BTreeSet<BrokerId> {
+        self.suffixes(FILLED_BY).flat_map(<[u8; 4]>::try_from).map(BrokerId::from_be_bytes).collect()
     }
 
     pub fn offsets(&self) -> StoredOffsets {

@@ -25,6 +25,7 @@ use crate::replica::rows;
 #[cfg(any(test, feature = "testing"))]
 use crate::sim::old_bugs::OldBug;
 use crate::types::BrokerId;
+use crate::types::blocking::may_block;
 
 impl Attempt<'_> {
     /// For a patch that has got all it can. Its records before `compacted_end` may have had tombstones among them.
@@ -154,11 +155,27 @@ impl Attempt<'_> {
 
     /// Returns false if it has not got to the end.
     async fn compact_like(&mut self, source: BrokerId, end_offset: i64) -> Result<bool, LogError> {
-        let log = self.partition.log();
         let Some(holes) = self.holes_of(source).await else { return Ok(false) };
+        let holes = if holes.is_some() { holes } else { self.unnoted_holes_of(source)? };
         let (source_holes, needs_decision) = self.offsets_to_keep(holes, source);
+        self.compare(source, 0..end_offset, source_holes, needs_decision).await
+    }
 
-        let mut offset = log.start_offset();
+    /// Takes the tombstones that only the source still has, and keeps all batches that it lacks.
+    pub(super) async fn take_tombstones(&mut self, source: BrokerId, offsets: Range<i64>) -> Result<bool, LogError> {
+        Ok(self.has_same_history(source) && self.compare(source, offsets, 0..i64::MAX, false).await?)
+    }
+
+    /// The last two arguments come from [`Self::offsets_to_keep`]. Returns false if it has not got to the end.
+    async fn compare(
+        &mut self,
+        source: BrokerId,
+        offsets: Range<i64>,
+        source_holes: Range<i64>,
+        needs_decision: bool,
+    ) -> Result<bool, LogError> {
+        let log = self.partition.log();
+        let (mut offset, end_offset) = (offsets.start.max(log.start_offset()), offsets.end);
         while offset < end_offset {
             let mut patch = log.begin_patch(offset..end_offset, PATCH_RUNS).await?;
             if let Some(error) = &patch.damage {
@@ -200,6 +217,21 @@ impl Attempt<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// A replica that has copied this log's holes while it ran 0.2.0 has no note of them. So each one counts as having
+    /// them that has given nothing, while another one has.
+    fn unnoted_holes_of(&self, source: BrokerId) -> Result<Option<GivenUp>, LogError> {
+        let Some(own) = self.partition.given_up() else { return Ok(None) };
+        let place = self.partition.log().place();
+        let filled_by = may_block(|| rows::read(&*place.store, place.local_id))?.filled_by();
+        if filled_by.is_empty() || filled_by.contains(&source) {
+            return Ok(None);
+        }
+
+        let mut asked = &own.asked - &filled_by;
+        asked.insert(self.replicator.replicas.broker_id());
+        Ok(Some(GivenUp { asked, ..own }))
     }
 
     /// Where this log may have the records that the source has given up, and whether a person must decide about them.

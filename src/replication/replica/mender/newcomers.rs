@@ -2,8 +2,8 @@
 //! it is asked once, and its records go straight into the holes. The log gets no gap for that, because a search would stop
 //! all readers, and take the repaired replica and its copies out of the ISR together.
 //!
-//! In a compacted log, a returned value may be a deleted one. So that log does get a gap behind the value, until it has
-//! copied the newcomer's tombstones. And it compares itself with the others, because the hole may have had tombstones.
+//! In a compacted log, a returned value may be a deleted one. So that log first takes the newcomer's tombstones, and
+//! does get a gap behind the value until it has checked them. And it compares itself with the others, because the hole may have had tombstones.
 
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use std::collections::BTreeSet;
@@ -17,6 +17,7 @@ use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, Patch};
 use crate::replica::partition::{GivenUp, Outcome, ReplicaError};
 use crate::replica::replicator::Replicator;
+use crate::replica::rows;
 use crate::store::{Health, StateRow};
 use crate::types::BrokerId;
 
@@ -193,6 +194,12 @@ impl Attempt<'_> {
             return Ok(None);
         }
 
+        // The source may leave the partition at any time. If this fails, the tombstones still follow the values.
+        let purged = unread.start..log.purged_end()?;
+        if self.is_compacted && !purged.is_empty() && self.check_outdated(source).await? == Some(false) {
+            self.take_tombstones(source, purged).await?;
+        }
+
         let mut has_copied = false;
         while !unread.is_empty() {
             let mut patch = log.begin_patch(unread.clone(), PATCH_RUNS).await?;
@@ -221,6 +228,9 @@ impl Attempt<'_> {
             // be in an earlier hole.
             if patch.may_lack_commits(&before) {
                 self.note_missing_markers(given_up.offsets.start.max(log.start_offset())..offsets.end).await?;
+            }
+            if self.is_compacted && !has_copied {
+                self.store_rows(vec![rows::filled_by(source)]).await?;
             }
             let is_applied = match self.is_compacted {
                 true => self.apply(patch, Outcome::Done).await?,

@@ -6,6 +6,8 @@ use super::super::divergence::{
 };
 use super::deleted_keys::{find_damage, spoil, write_apart};
 use super::*;
+use crate::replica::rows;
+use crate::store::{Durability, LogStore, Write};
 
 const AWAY: BrokerId = 3;
 
@@ -111,13 +113,39 @@ fn no_deleted_key_stays_if_the_newcomer_leaves_before_its_tombstones_have_follow
     check(async |world| {
         lose_values(world).await;
         bring_back(world).await;
-        until(|| !replica(world, 1).damage().newcomers_in_progress.is_empty()).await;
+        // Both have the values, so neither can show the other that they are deleted.
+        until(|| [1, 2].iter().all(|id| has_key(world, *id, "lost"))).await;
         world.stop(AWAY).await;
         world.reassign_to(&[1, 2]).await;
         sleep(3 * SETTLED).await;
         assert!(!has_key(world, 1, "gone") && !has_key(world, 2, "gone"), "a deleted key is back");
         bring_back(world).await;
     });
+}
+
+#[test]
+fn a_returned_value_stays_beside_a_copy_of_the_hole_that_has_no_note() {
+    let run = async {
+        let mut world = World::new(1).await;
+        set_policy(&world, "compact").await;
+        world.heal().await;
+        lose_values(&mut world).await;
+
+        // As if it had copied the hole with 0.2.0.
+        world.stop(2).await;
+        let stored = world.stored(2, 0).expect("a replica");
+        let deletion = Write::State { local_id: stored.local_id, state: vec![rows::row(rows::GIVEN_UP, None)] };
+        stored.disk.submit(deletion, Durability::Synced, Box::new(|_| {})).expect("a disk");
+        world.settle();
+        world.start(2).await;
+        sleep(SETTLED).await;
+        assert!(!replica(&world, 2).has_holes_to_announce());
+
+        bring_back(&mut world).await;
+        sleep(3 * SETTLED).await;
+        assert!(has_key(&world, 1, "lost") && !has_key(&world, 1, "gone"));
+    };
+    assert_eq!(archives::finding_in(1, run), None);
 }
 
 /// Its own damage makes it drop the values that the others have compacted away.
