@@ -75,6 +75,13 @@ impl Following {
         self.partitions.lock().remove(id);
     }
 
+    /// Returns when there is a partition.
+    async fn some(&self) {
+        while self.partitions.lock().is_empty() {
+            self.came.notified().await;
+        }
+    }
+
     /// Returns when partitions were added after `seen`.
     async fn more_than(&self, seen: u64) {
         while self.added.load(Ordering::Acquire) == seen {
@@ -139,9 +146,7 @@ impl Fetcher {
         let mut fails_since: Option<Instant> = None;
         let mut answered_at = None;
         loop {
-            while self.following.partitions.lock().is_empty() {
-                self.following.more_than(self.following.added.load(Ordering::Acquire)).await;
-            }
+            self.following.some().await;
             while !self.is_registered() {
                 sleep(FIRST_PAUSE).await;
             }

@@ -146,6 +146,16 @@ impl Damage {
         self.lacks_markers.iter().map(|offsets| offsets.start).chain(self.gap_in_records()).min()
     }
 
+    fn needs_mender(&self) -> bool {
+        self.gap().is_some()
+            || self.wants_lost
+            || self.has_unread_rows
+            || self.lost_commits.is_unmarked
+            || self.has_unchecked_note
+            || !self.copied_holes.is_empty()
+            || self.lacks_tombstones_below.is_some()
+    }
+
     /// Without missing markers, which a log restores from its own rows.
     pub(crate) fn gap_in_records(&self) -> Option<i64> {
         let known = self.awaited.iter().chain(&self.scrubbed);
@@ -424,14 +434,7 @@ impl Partition {
     /// Returns false if the mender must go on.
     pub(in crate::replica) fn end_mending(&self) -> bool {
         self.change_damage(|damage| {
-            let has_work = damage.gap().is_some()
-                || damage.wants_lost
-                || damage.has_unread_rows
-                || damage.lost_commits.is_unmarked
-                || damage.has_unchecked_note
-                || !damage.copied_holes.is_empty()
-                || damage.lacks_tombstones_below.is_some();
-            damage.has_mender = has_work && !self.is_gone();
+            damage.has_mender = damage.needs_mender() && !self.is_gone();
             !damage.has_mender
         })
     }
@@ -538,7 +541,7 @@ impl Partition {
     }
 
     pub(in crate::replica) fn needs_mender(&self) -> bool {
-        self.gap().is_some() || self.look_at_damage(|damage| damage.wants_lost)
+        self.look_at_damage(Damage::needs_mender)
     }
 
     /// The lost records, if somebody has wanted them since the last call.
