@@ -17,8 +17,8 @@ def values(node: Node) -> list[str]:
     return [record.value for record in read_all(node.bootstrap, "records", 1, "", 60)]
 
 
-def record_files(node: Node) -> list[pathlib.Path]:
-    return sorted((log_dirs(node)[0] / "records").glob("*.rec"), key=lambda path: int(path.stem))
+def record_files(node: Node, directory: int = 0) -> list[pathlib.Path]:
+    return sorted((log_dirs(node)[directory] / "records").glob("*.rec"), key=lambda path: int(path.stem))
 
 
 def start_all(cluster: Cluster) -> None:

@@ -7,8 +7,9 @@ import re
 import shutil
 import subprocess
 
-from losses import create, log_dirs, read, write
+from losses import RECORDS, create, log_dirs, read, write
 from nodes import OTTLA, Cluster, Node, eventually, tool
+from scrubs import OFTEN, rot
 
 COUNT = 6000
 TEXT = "x" * 1000
@@ -26,7 +27,7 @@ def throttle(node: Node, bytes_per_second: int) -> None:
 
 
 def copies(node: Node) -> list[dict[str, int]]:
-    [broker] = json.loads(tool("log-dirs", "--describe", node=node).splitlines()[-1])["brokers"]
+    [broker] = json.loads(tool("log-dirs", "--describe", "--broker-list", node.node_id, node=node).splitlines()[-1])["brokers"]
     return [one for folder in broker["logDirs"] for one in folder["partitions"] if one["isFuture"]]
 
 
@@ -149,3 +150,25 @@ def test_a_continued_move_saves_nothing_while_the_old_disk_is_intact() -> None:
         until_saved(node, new, set())
         assert not (new / "truncated").exists()
         assert read(node, "records", TEXT) == COUNT
+
+
+def test_a_replica_is_mended_while_its_move_waits_for_another_one() -> None:
+    with Cluster(voters=1, outside=1, log_dirs=2, settings=OFTEN | {"num.replica.alter.log.dirs.threads": 1}) as cluster:
+        node, _, new, _ = begin_move(cluster)
+        tool("configs", "--alter", "--broker", "1", "--add-config", f"cordoned.log.dirs={new}", node=node)
+        create(node, "queued", "2:1")
+        write(node, "queued", "damaged")
+        tool("configs", "--alter", "--broker", "1", "--delete-config", "cordoned.log.dirs", node=node)
+
+        plan = cluster.folder / "queued.json"
+        move = {"topic": "queued", "partition": 0, "replicas": [2, 1], "log_dirs": ["any", str(new)]}
+        plan.write_text(json.dumps({"version": 1, "partitions": [move]}))
+        tool("reassign-partitions", "--execute", "--additional", "--reassignment-json-file", plan, node=node)
+        eventually("both are to move", lambda: len(copies(node)) == 2)
+
+        rot(node, b"damaged-17", directory=1)
+        eventually("it is mended", lambda: "has all records again" in node.log, 30)
+        throttle(node, 1 << 30)
+        eventually("both have moved", lambda: node.log.count("moved a replica to another log directory") == 2)
+        assert cluster.nodes[2].stop() == 0
+        assert read(node, "queued", "damaged") == RECORDS

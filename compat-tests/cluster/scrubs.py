@@ -27,11 +27,11 @@ OFTEN = {"ottla.disk.scrub.interval.ms": 200, "ottla.disk.scrub.bytes.per.second
 ABORT_MARKER = b"\x08\x00\x00\x00\x00\x0c"
 
 
-def rot(node: Node, text: bytes) -> None:
+def rot(node: Node, text: bytes, directory: int = 0) -> None:
     """Changes one byte in its place, as a disk does under a running broker."""
 
     def change() -> bool:
-        for path in record_files(node):
+        for path in record_files(node, directory):
             at = path.read_bytes().find(text)
             if at >= 0:
                 with path.open("r+b") as file:
@@ -244,6 +244,9 @@ def check_damaged_leader_waits_for_a_follower_that_lags(is_found_by_scrub: bool)
             cluster.restart(leader)
             until_in_sync(cluster, 2, "records")
             tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=first)
+            # The follower must have found its new leader before it is paused.
+            writer.write(1)
+            eventually("it is committed", lambda: len(values(first)) >= 2)
 
         pause(follower)
         # The fetch that waits at the leader takes the first write along.

@@ -26,7 +26,9 @@ struct Backoff {
 
 struct Maintenance {
     archiver: Arc<Archiver>,
-    turns: Arc<Semaphore>,
+    /// Apart from the others, which are held for as long as a backfill waits for its own turn.
+    repair_turns: Arc<Semaphore>,
+    untiering_turns: Arc<Semaphore>,
     backfill_turns: Arc<Semaphore>,
     /// Each returns whether it has succeeded.
     tasks: JoinSet<(Job, bool)>,
@@ -39,7 +41,8 @@ struct Maintenance {
 pub(super) async fn keep(archiver: &Arc<Archiver>) {
     let mut maintenance = Maintenance {
         archiver: Arc::clone(archiver),
-        turns: Arc::new(Semaphore::new(PARTITIONS_AT_ONCE)),
+        repair_turns: Arc::new(Semaphore::new(PARTITIONS_AT_ONCE)),
+        untiering_turns: Arc::new(Semaphore::new(PARTITIONS_AT_ONCE)),
         backfill_turns: Arc::new(Semaphore::new(1)),
         tasks: JoinSet::new(),
         running: BTreeSet::new(),
@@ -126,7 +129,7 @@ impl Maintenance {
     fn start(&mut self, partition: Arc<Partition>, work: Work) {
         let job = (partition.id(), work);
         let archiver = Arc::clone(&self.archiver);
-        let turns = Arc::clone(&self.turns);
+        let turns = Arc::clone(if work == Work::Repair { &self.repair_turns } else { &self.untiering_turns });
         let backfill_turns = Arc::clone(&self.backfill_turns);
 
         self.running.insert(job);

@@ -327,7 +327,9 @@ impl Work {
         // The topic may be changed or deleted during the compaction.
         let go_on = async |bytes| {
             self.pace.spend(bytes, || (self.parts.config)().log_cleaner_io_max_bytes_per_second).await;
-            !keeps_more(&partition.config(), &due.config) && !partition.is_gone() && !partition.log().is_moving()
+            // A move and the mender wait for its end.
+            let is_in_the_way = partition.log().is_moving() || partition.gap().is_some();
+            !keeps_more(&partition.config(), &due.config) && !partition.is_gone() && !is_in_the_way
         };
         match compact(partition.log(), &order, &self.parts.open_memory, go_on).await {
             Ok(report) => {

@@ -151,6 +151,22 @@ impl FutureLog {
         self.place.leave();
     }
 
+    /// Waits for `turn`, which can take hours. While the copy is empty, others get [`PartitionLog::keep_content`].
+    pub async fn queue<T>(&self, turn: impl Future<Output = T>) -> T {
+        struct Queued<'a>(&'a PartitionLog);
+        impl Drop for Queued<'_> {
+            fn drop(&mut self) {
+                self.0.futures.fetch_add(1, Ordering::AcqRel);
+            }
+        }
+
+        let _queued = (self.end_offset() == 0).then(|| {
+            self.log.futures.fetch_sub(1, Ordering::AcqRel);
+            Queued(&self.log)
+        });
+        turn.await
+    }
+
     /// Waits for the end of a compaction. Then [`Self::copy_some`] may begin.
     pub async fn begin(&self) -> Result<Content, LogError> {
         let content = Content(Arc::clone(&self.log.content).lock_owned().await);

@@ -201,7 +201,7 @@ impl Shared {
         unfinished_copy::save_last_records(&moving.partition, &moving.future).await;
 
         let future = &moving.future;
-        let worker = self.workers.acquire().await.map_err(|_| StoreError::Closed)?;
+        let worker = future.queue(self.workers.acquire()).await.map_err(|_| StoreError::Closed)?;
         let content = future.begin().await?;
         let mut copied_bytes = 0;
         let mut is_synced = false;
