@@ -23,7 +23,8 @@ use kafka_protocol::ResponseError;
 use metrics::Counter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use tokio::time::timeout;
 use uuid::Uuid;
 
 use self::questions::Question;
@@ -40,6 +41,9 @@ use crate::protocol::share_state::{StatePart, StateResponse, StateResult};
 use crate::types::share_partition::SharePartitionId;
 use crate::types::time::SharedClock;
 use crate::types::{LeaderEpoch, TopicIdPartition};
+
+/// A partition can wait for its replicas without a limit. Regular tasks then go on with the others.
+const UPKEEP_WITHIN: Duration = Duration::from_secs(30);
 
 /// What a partition's leader stores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -168,7 +172,7 @@ impl ShareCoordinator {
             let Some(end_offset) = self.log.end_offset(partition) else { continue };
             let written =
                 self.runtime.decide(partition, |shard, effects| Ok::<_, ResponseError>(shard.write_again(effects)));
-            if written.await != Ok(true) {
+            if timeout(UPKEEP_WITHIN, written).await != Ok(Ok(true)) {
                 continue;
             }
             if let Err(error) = self.log.delete_before(partition, end_offset).await {
@@ -189,7 +193,8 @@ impl ShareCoordinator {
                 shard.follow_lost_tails(&image, effects);
                 Ok::<(), ResponseError>(())
             });
-            if let Err(error) = followed.await {
+            let followed = timeout(UPKEEP_WITHIN, followed).await;
+            if let Err(error) = followed.unwrap_or(Err(ResponseError::RequestTimedOut)) {
                 tracing::debug!(partition, %error, "cannot move share groups back after a loss yet");
             }
         }

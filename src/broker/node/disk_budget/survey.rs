@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use crate::api::Broker;
@@ -30,6 +31,8 @@ const OWN_COUNTS_FOR: Duration = Duration::from_secs(2);
 const OTHERS_COUNT_FOR: Duration = Duration::from_secs(10);
 /// After a start, groups must load first. If one does not answer for this time, records are deleted without asking it.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// A share coordinator answers only after its last write, which can wait for replicas without a limit.
+const SHARE_GROUP_WITHIN: Duration = Duration::from_secs(5);
 /// The number of groups in one request to another broker.
 const GROUPS_PER_REQUEST: usize = 100;
 
@@ -190,7 +193,8 @@ impl Survey {
 
     /// Returns whether all its positions are known.
     async fn ask_own_share_group(broker: &Broker, group_id: &Arc<str>, reads: &mut Reads) -> bool {
-        let Ok(described) = broker.share_groups.describe_offsets(group_id, None).await else { return false };
+        let described = timeout(SHARE_GROUP_WITHIN, broker.share_groups.describe_offsets(group_id, None)).await;
+        let Ok(Ok(described)) = described else { return false };
         let image = broker.cluster.image();
         for (id, progress) in &described {
             if let (Ok(progress), Some(topic)) = (progress, image.topic_name(&id.topic_id))
