@@ -6,10 +6,11 @@ import time
 import urllib.error
 
 from load import Writer, read_all
-from losses import RECORDS, create, read, write
-from nodes import Cluster, Node, free_ports, pause, resume, tool, until
+from losses import RECORDS, create, log_dirs, read, write
+from nodes import Cluster, Node, eventually, free_ports, pause, resume, tool, until
 from replication import SHORT_SESSIONS, Load, in_sync, until_in_sync
 from runner import Schedule
+from scrubs import OFTEN, rot
 from status_pages import page
 
 # Followers that lag must not be what shrinks the ISR.
@@ -25,6 +26,11 @@ def prepare(cluster: Cluster, node: Node, below: str) -> pathlib.Path:
     node.within = ("env", f"LD_PRELOAD={library}", f"HANG_WHILE={switch}", f"HANG_BELOW={node.folder.name}/{below}/")
     node.settings["metrics.address"] = f"127.0.0.1:{free_ports(1)[0]}"
     return switch
+
+
+def place_new_replicas(node: Node, directory: int) -> None:
+    other = log_dirs(node)[1 - directory]
+    tool("configs", "--alter", "--broker", node.node_id, "--add-config", f"cordoned.log.dirs={other}", node=node)
 
 
 def is_healthy(node: Node) -> bool:
@@ -159,3 +165,69 @@ def test_a_broker_stops_while_a_read_of_its_scrub_hangs() -> None:
         switch.unlink()
         cluster.restart(node)
         assert read(node, "records", "before") == RECORDS
+
+
+@Schedule(seconds=15)
+def test_a_log_directory_that_hangs_stops_no_mending_in_another_one() -> None:
+    cluster = Cluster(voters=1, outside=2, log_dirs=2, settings=OFTEN)
+    controller, node, source = cluster.nodes.values()
+    switch = prepare(cluster, node, "data/records")
+    node.within += ("HANG_READS=1",)
+    # More than are mended at a time.
+    directories = {f"hung-{number}": 0 for number in range(5)} | {"well": 1}
+    with cluster:
+        for topic, directory in directories.items():
+            place_new_replicas(node, directory)
+            create(controller, topic, "2:3")
+            write(controller, topic, topic)
+        assert source.stop() == 0
+        for topic, directory in directories.items():
+            rot(node, f"{topic}-17".encode(), directory)
+        eventually("all wait for a copy", lambda: node.log.count("cannot get missing records yet") >= len(directories), 30)
+
+        switch.touch()
+        # Each mender tries again within a second.
+        time.sleep(3)
+        cluster.restart(source)
+        eventually("it is mended", lambda: "has all records again that any replica has topic=well" in node.log, 30)
+
+
+@Schedule(seconds=10)
+def test_retention_goes_on_beside_a_log_directory_that_hangs() -> None:
+    cluster = Cluster(voters=1, log_dirs=2, settings=SETTINGS | {"log.retention.check.interval.ms": 200, "log.initial.task.delay.ms": 0})
+    node = cluster.nodes[1]
+    switch = prepare(cluster, node, "more")
+    with cluster:
+        for directory, topic in enumerate(("well", "hung")):
+            place_new_replicas(node, directory)
+            create(node, topic, "1")
+            write(node, topic, "old")
+
+        switch.touch()
+        tool("configs", "--alter", "--topic", "hung", "--add-config", "retention.ms=1", node=node)
+        until("its retention hangs", lambda: "does not answer" in node.log)
+        tool("configs", "--alter", "--topic", "well", "--add-config", "retention.ms=1", node=node)
+        eventually("the other one goes on", lambda: "dropped records from the disk topic=well" in node.log, 30)
+
+
+@Schedule(seconds=20)
+def test_a_full_disk_evicts_beside_a_log_directory_that_hangs() -> None:
+    cluster = Cluster(voters=1, log_dirs=2, settings=SETTINGS | {"ottla.disk.budget.bytes": 64 << 20, "ottla.bucket.interval.ms": 100})
+    node = cluster.nodes[1]
+    bucket = cluster.folder / "bucket"
+    bucket.mkdir()
+    node.settings["ottla.bucket.url"] = bucket.as_uri()
+    switch = prepare(cluster, node, "more")
+    kilobyte = "x" * 1000
+    with cluster:
+        for directory, topic in enumerate(("well", "hung")):
+            place_new_replicas(node, directory)
+            create(node, topic, "1", "--config", "remote.storage.enable=true", "--config", f"segment.bytes={1 << 20}")
+        # These are the oldest records, so they are evicted first.
+        write(node, "hung", kilobyte, 4000)
+        until("some are archived", lambda: sum(path.stat().st_size for path in bucket.rglob("*") if path.is_file()) > 2 << 20)
+
+        switch.touch()
+        for _ in range(16):
+            write(node, "well", kilobyte, 5000)
+        assert "does not answer" in node.log

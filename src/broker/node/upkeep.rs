@@ -27,7 +27,7 @@ use crate::status::few_replicas;
 use crate::status::gauges::{self, Workers};
 use crate::status::lag::{self, Lags};
 use crate::status::losses::Losses;
-use crate::store::Health;
+use crate::store::{Health, RecordStore};
 use crate::types::blocking::may_block;
 use crate::types::id::uuid_from_text;
 use crate::types::limits::RUN_TARGET_BYTES;
@@ -38,7 +38,7 @@ const STRAY_CHECK: Duration = Duration::from_secs(60);
 const STRAY_RETRY: Duration = Duration::from_secs(1);
 const FULL_DISK_CHECK: Duration = Duration::from_secs(2);
 
-/// How often to compare the size of partitions with their `retention.bytes`, if the log directories have grown by so much. More often while they grow.
+/// How often to compare the size of partitions with their `retention.bytes`, if their log directory has grown by so much. More often while it grows.
 const SIZE_CHECK: Duration = Duration::from_millis(250);
 const FAST_SIZE_CHECK: Duration = Duration::from_millis(100);
 const GROWTH_BYTES: u64 = 16 * 1024 * 1024;
@@ -59,7 +59,7 @@ type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// others.
 pub fn tasks(broker: &Arc<Broker>, losses: Arc<Losses>) -> Vec<Task> {
     let drop_check = crate::archive::drop_check(Arc::clone(&broker.replicas), Arc::clone(&broker.cluster));
-    vec![
+    let mut tasks: Vec<Task> = vec![
         Box::pin(producers(Arc::clone(broker))),
         Box::pin(Arc::clone(&broker.transactions).end_hanging()),
         Box::pin(Arc::clone(&broker.transactions).keep_noting_settled()),
@@ -73,9 +73,6 @@ pub fn tasks(broker: &Arc<Broker>, losses: Arc<Losses>) -> Vec<Task> {
         Box::pin(super::scrubber::keep(Arc::clone(broker))),
         Box::pin(offset_expiry(Arc::clone(broker))),
         Box::pin(strays(Arc::clone(broker))),
-        Box::pin(retention(Arc::clone(broker))),
-        Box::pin(sizes(Arc::clone(broker))),
-        Box::pin(flushes(Arc::clone(broker))),
         Box::pin(high_watermarks(Arc::clone(broker))),
         Box::pin(share_states(Arc::clone(broker))),
         Box::pin(delegation_tokens(Arc::clone(broker))),
@@ -84,7 +81,17 @@ pub fn tasks(broker: &Arc<Broker>, losses: Arc<Losses>) -> Vec<Task> {
         Box::pin(usage::report(Arc::clone(&broker.replicas), Arc::clone(&broker.cluster), broker.shared_config())),
         Box::pin(Arc::clone(&broker.cluster).keep_balanced(broker.shared_config(), drop_check)),
         Box::pin(Arc::clone(&broker.schemas).follow()),
-    ]
+    ];
+    for store in broker.replicas.stores() {
+        tasks.push(Box::pin(retention(Arc::clone(broker), Arc::clone(store))));
+        tasks.push(Box::pin(sizes(Arc::clone(broker), Arc::clone(store))));
+        tasks.push(Box::pin(flushes(Arc::clone(broker), Arc::clone(store))));
+    }
+    tasks
+}
+
+fn partitions_in(broker: &Broker, store: &Arc<dyn RecordStore>) -> Vec<Arc<Partition>> {
+    broker.replicas.partitions().into_iter().filter(|partition| partition.log().is_in(store)).collect()
 }
 
 /// Those that only measure and warn.
@@ -244,13 +251,13 @@ async fn remove_truncated(broker: &Broker, interval: Duration, delay_ms: i64) {
 }
 
 /// `retention.ms` and `retention.bytes`, every `log.retention.check.interval.ms`.
-async fn retention(broker: Arc<Broker>) {
+async fn retention(broker: Arc<Broker>, store: Arc<dyn RecordStore>) {
     let config = broker.config();
     let mut ticks = every(millis(config.log_initial_task_delay_ms), millis(config.log_retention_check_interval_ms));
     ticks.tick().await;
     loop {
         let changes = broker.replicas.changes();
-        let moved = retention_round(&broker, || broker.replicas.partitions()).await;
+        let moved = retention_round(&broker, || partitions_in(&broker, &store)).await;
         if moved > 0 {
             info!(partitions = moved, "deleted expired records");
         }
@@ -274,13 +281,12 @@ async fn wait_for_change_on_full_disk(broker: &Broker, seen_changes: u64) {
 }
 
 /// `retention.bytes` between these checks. Fast clients would fill the disk until the next one.
-async fn sizes(broker: Arc<Broker>) {
+async fn sizes(broker: Arc<Broker>, store: Arc<dyn RecordStore>) {
     let (mut limited, mut checked_bytes, mut pause) = (Chosen::default(), 0, SIZE_CHECK);
     loop {
         tokio::time::sleep(pause).await;
-        let live_bytes = || broker.replicas.stores().iter().map(|store| store.live_bytes()).sum::<u64>();
-        checked_bytes = live_bytes().min(checked_bytes);
-        if live_bytes() < checked_bytes + GROWTH_BYTES {
+        checked_bytes = store.live_bytes().min(checked_bytes);
+        if store.live_bytes() < checked_bytes + GROWTH_BYTES {
             pause = SIZE_CHECK;
             continue;
         }
@@ -289,13 +295,14 @@ async fn sizes(broker: Arc<Broker>) {
         let is_too_large = |partition: &Arc<Partition>| {
             let most_bytes = u64::try_from(partition.config().retention_bytes).unwrap_or(u64::MAX);
             // One run more than that may stay.
-            partition.log().size_bytes() > most_bytes.saturating_add(RUN_TARGET_BYTES as u64)
+            let is_over = partition.log().size_bytes() > most_bytes.saturating_add(RUN_TARGET_BYTES as u64);
+            is_over && partition.log().is_in(&store)
         };
         let too_large = || Vec::from_iter(limited.partitions().iter().filter(|one| is_too_large(one)).cloned());
         let has_deleted = !too_large().is_empty() && retention_round(&broker, too_large).await > 0;
 
         // A round does not count what was written meanwhile, so another one may have to follow.
-        checked_bytes = if has_deleted { 0 } else { live_bytes() };
+        checked_bytes = if has_deleted { 0 } else { store.live_bytes() };
     }
 }
 
@@ -376,7 +383,7 @@ async fn retain(broker: &Broker, partition: &Partition, limit: RetentionLimit, t
 }
 
 /// `flush.ms`, every `log.flush.scheduler.interval.ms`.
-async fn flushes(broker: Arc<Broker>) {
+async fn flushes(broker: Arc<Broker>, store: Arc<dyn RecordStore>) {
     let interval = millis(broker.config().log_flush_scheduler_interval_ms);
     if interval == NEVER {
         return;
@@ -384,7 +391,7 @@ async fn flushes(broker: Arc<Broker>) {
     let mut ticks = every(interval, interval);
     loop {
         ticks.tick().await;
-        for partition in broker.replicas.partitions() {
+        for partition in partitions_in(&broker, &store) {
             let flush_ms = partition.config().flush_ms;
             if let Err(error) = partition.log().flush_after(flush_ms, broker.clock.wall_ms()).await {
                 warn!(topic = %partition.topic(), partition = partition.id().partition, %error, "cannot sync");

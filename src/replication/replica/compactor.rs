@@ -275,7 +275,9 @@ impl Work {
             return Ok(None);
         }
         let is_held = log.is_moving() || log.is_content_kept() || partition.gap().is_some() || partition.is_tiered();
-        if matches!(health, Health::ReadOnly { .. }) || is_held || known.rests_until > Instant::now() {
+        // The other log directories would wait for it.
+        let is_stalled = self.parts.replicas.is_stalled(log);
+        if matches!(health, Health::ReadOnly { .. }) || is_stalled || is_held || known.rests_until > Instant::now() {
             return Ok(None);
         }
         known.dirt.update(log, || partition.last_stable_offset().min(end_offset), rules, now_ms).await?;

@@ -18,6 +18,7 @@ pub use connections::Connections;
 pub(super) use connections::request;
 pub(super) use newcomers::watch as watch_newcomers;
 
+use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -41,7 +42,7 @@ use crate::log::LogError;
 use crate::log::compaction::purged_end_row;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch, Source};
 use crate::store::check::GAP_IS_RECORDED;
-use crate::store::{Replacement, StateRow};
+use crate::store::{RecordStore, Replacement, StateRow};
 use crate::types::task::JoinSet;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
 use crate::types::{BrokerId, LeaderEpoch};
@@ -68,7 +69,7 @@ pub(super) const ASKS_IF_STABLE: i32 = 5;
 /// lack values, because it asks the other replicas for more.
 pub(super) const ASKS_FOR_REFILL: i32 = PATCH_BYTES as i32 + 1;
 
-/// So many partitions are mended at the same time.
+/// So many partitions of a log directory are mended at the same time. A disk that hangs keeps its turns.
 const AT_ONCE: usize = 4;
 /// The pause between two attempts. It doubles, up to the second value.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -85,8 +86,13 @@ pub(super) async fn keep(replicator: &Arc<Replicator>) {
     while own_epoch(replicator).is_none() {
         sleep(FIRST_PAUSE).await;
     }
-    find_missing_files(replicator).await;
-    let (replicas, turns) = (&replicator.replicas, Arc::new(Semaphore::new(AT_ONCE)));
+    let searches = replicator.replicas.stores().iter().map(|store| find_missing_files(replicator, store));
+    tokio::join!(biased; join_all(searches), start_menders(replicator));
+}
+
+async fn start_menders(replicator: &Arc<Replicator>) {
+    let replicas = &replicator.replicas;
+    let turns: Arc<[Semaphore]> = replicas.stores().iter().map(|_| Semaphore::new(AT_ONCE)).collect();
     let mut tasks = JoinSet::new();
     loop {
         replicas.pending_changes.mend.some().await;
@@ -107,33 +113,32 @@ fn own_epoch(replicator: &Replicator) -> Option<i64> {
 }
 
 /// Nobody may read a follower's old records for a long time. Meanwhile the cluster would count on them.
-async fn find_missing_files(replicator: &Replicator) {
-    let mut replicated = replicator.replicas.partitions();
-    replicated.retain(|partition| partition.has_other_copy(0));
-    for store in replicator.replicas.stores() {
-        let here = replicated.iter().filter(|partition| partition.log().is_in(store));
-        let here: HashMap<_, _> = here.map(|partition| (partition.log().place().local_id, partition)).collect();
-        if here.is_empty() {
-            continue;
-        }
-        match store.find_missing().await {
-            Ok(missing) => {
-                for (local_id, error) in missing {
-                    if let Some(partition) = here.get(&local_id) {
-                        partition.read_failed(&error.into());
-                    }
+async fn find_missing_files(replicator: &Replicator, store: &Arc<dyn RecordStore>) {
+    let mut here = replicator.replicas.partitions();
+    here.retain(|partition| partition.has_other_copy(0) && partition.log().is_in(store));
+    let here: HashMap<_, _> = here.iter().map(|partition| (partition.log().place().local_id, partition)).collect();
+    if here.is_empty() {
+        return;
+    }
+
+    match store.find_missing().await {
+        Ok(missing) => {
+            for (local_id, error) in missing {
+                if let Some(partition) = here.get(&local_id) {
+                    partition.read_failed(&error.into());
                 }
             }
-            Err(error) => warn!(log_dir = %store.path().display(), %error, "cannot look for missing record files"),
         }
+        Err(error) => warn!(log_dir = %store.path().display(), %error, "cannot look for missing record files"),
     }
 }
 
-/// Tries until the partition has no gap.
-async fn mend(replicator: Arc<Replicator>, partition: Arc<Partition>, turns: Arc<Semaphore>) {
+/// Tries until the partition has no gap. `turns` are in the order of the stores.
+async fn mend(replicator: Arc<Replicator>, partition: Arc<Partition>, turns: Arc<[Semaphore]>) {
     let mut pause = FIRST_PAUSE;
     while !partition.end_mending() {
-        let Ok(turn) = turns.acquire().await else { return };
+        let directory = replicator.replicas.stores().iter().position(|store| partition.log().is_in(store));
+        let Ok(turn) = turns[directory.unwrap_or(0)].acquire().await else { return };
         let (begun, was_mended) = (Instant::now(), partition.is_mended());
         let result = match Attempt::new(&replicator, &partition) {
             Some(attempt) => attempt.run().await,

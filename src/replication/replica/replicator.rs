@@ -44,6 +44,10 @@ impl Replicator {
     /// Runs until it is dropped.
     pub async fn run(self) {
         let replicator = Arc::new(self);
+        // It reads indexes, and a disk that hangs would stop all loops of this task.
+        let (mut tasks, for_orphans) = (VitalTasks::default(), Arc::clone(&replicator));
+        tasks.spawn(async move { orphans::tell(&for_orphans).await });
+
         tokio::join!(
             replicator.follow_leaders(),
             in_sync::keep(&replicator),
@@ -57,8 +61,7 @@ impl Replicator {
             draining::keep(&replicator),
             draining::keep_elr_complete(&replicator),
             scrub::keep(&replicator.replicas),
-            cut_off::keep(&replicator),
-            orphans::tell(&replicator)
+            cut_off::keep(&replicator)
         );
     }
 

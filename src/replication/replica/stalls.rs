@@ -53,6 +53,27 @@ impl Stalled {
     }
 }
 
+impl ReplicaManager {
+    pub fn is_stalled(&self, log: &PartitionLog) -> bool {
+        self.pending_changes.stalled.has(log)
+    }
+
+    /// For a loop that also serves other log directories: gives the work up once this one counts as stalled. What the
+    /// work has queued in the store is still written when the disk answers.
+    pub async fn unless_stalled<T>(&self, directory: &Path, work: impl Future<Output = T>) -> Option<T> {
+        let stalls = async {
+            while !self.pending_changes.stalled.has_directory(directory) {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stalls => None,
+            done = work => Some(done),
+        }
+    }
+}
+
 /// Watches one log directory.
 pub struct StallWatch {
     pub replicas: Arc<ReplicaManager>,

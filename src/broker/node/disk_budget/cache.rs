@@ -11,8 +11,8 @@ use super::choice::{self, Bounds, Cut};
 use super::leaders::Leaders;
 use super::pool::Level;
 use crate::config::topic::RemoteStorage;
-use crate::replica::Partition;
 use crate::replica::space::TailCause;
+use crate::replica::{Partition, ReplicaManager};
 use crate::store::Retention;
 
 /// Each eviction asks the bucket first.
@@ -42,7 +42,7 @@ pub async fn shrink(broker: &Host, partitions: &[Arc<Partition>], level: &Level,
     }
 
     let wanted_bytes = level.live_bytes - level.cache_bytes + level.cache_bytes / 50;
-    let evicted_bytes = evict_oldest(partitions, wanted_bytes).await;
+    let evicted_bytes = evict_oldest(&broker.replicas, partitions, wanted_bytes).await;
     if evicted_bytes >= wanted_bytes {
         return Shrunk { wanted_bytes, evicted_bytes, needs_uploads: false, space_comes: true };
     }
@@ -72,9 +72,10 @@ pub async fn shrink(broker: &Host, partitions: &[Arc<Partition>], level: &Level,
 }
 
 /// Returns how many bytes have left the disk.
-async fn evict_oldest(partitions: &[Arc<Partition>], wanted_bytes: u64) -> u64 {
+async fn evict_oldest(replicas: &ReplicaManager, partitions: &[Arc<Partition>], wanted_bytes: u64) -> u64 {
     let mut cached = partitions.to_vec();
     cached.retain(|partition| uses_bucket(partition) && !partition.stays_whole());
+    cached.retain(|partition| !replicas.is_stalled(partition.log()));
     let bounds = |partition: &Partition| Bounds {
         read_offset: i64::MAX,
         end_offset: partition.evictable_end(),
@@ -83,7 +84,7 @@ async fn evict_oldest(partitions: &[Arc<Partition>], wanted_bytes: u64) -> u64 {
 
     let mut evicted_bytes = 0;
     while evicted_bytes < wanted_bytes {
-        let chosen = choice::oldest(&cached, bounds, wanted_bytes - evicted_bytes).await;
+        let chosen = choice::oldest(replicas, &cached, bounds, wanted_bytes - evicted_bytes).await;
         let cuts = chosen.inspect_err(|error| debug!(%error, "cannot choose records to evict")).unwrap_or_default();
         if cuts.is_empty() {
             break;
@@ -92,7 +93,7 @@ async fn evict_oldest(partitions: &[Arc<Partition>], wanted_bytes: u64) -> u64 {
         // A partition keeps what it does not find in the bucket. Then others give more.
         let mut kept = HashSet::new();
         for some in cuts.chunks(EVICTIONS_AT_ONCE) {
-            let evicted = join_all(some.iter().map(evict)).await;
+            let evicted = join_all(some.iter().map(|cut| evict(replicas, cut))).await;
             for (cut, bytes) in some.iter().zip(evicted) {
                 evicted_bytes += bytes;
                 if bytes == 0 {
@@ -105,9 +106,10 @@ async fn evict_oldest(partitions: &[Arc<Partition>], wanted_bytes: u64) -> u64 {
     evicted_bytes
 }
 
-async fn evict(Cut { partition, offset }: &Cut) -> u64 {
+async fn evict(replicas: &ReplicaManager, Cut { partition, offset }: &Cut) -> u64 {
     let retention = Retention { older_than_ms: None, keep_bytes: Some(0), end_offset: *offset, untimed_end_offset: 0 };
-    partition.evict(retention).await.unwrap_or_else(|error| {
+    let evicted = replicas.unless_stalled(partition.log().place().store.path(), partition.evict(retention)).await;
+    evicted.unwrap_or(Ok(0)).unwrap_or_else(|error| {
         warn!(topic = %partition.topic(), partition = partition.id().partition, %error, "cannot evict records from a nearly full disk");
         0
     })

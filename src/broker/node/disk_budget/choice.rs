@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-use crate::replica::Partition;
+use crate::replica::{Partition, ReplicaManager};
 use crate::store::{RunInfo, StoreError};
 
 /// One choice takes no more, so that its runs fit into memory. The next one comes a moment later.
@@ -79,6 +79,7 @@ fn choose(candidates: &[Candidate], wanted_bytes: u64) -> Vec<usize> {
 /// # Errors
 /// If a log cannot be listed. It may have the oldest records, so no others are chosen in their place.
 pub async fn oldest(
+    replicas: &ReplicaManager,
     partitions: &[Arc<Partition>],
     bounds: impl Fn(&Partition) -> Bounds,
     wanted_bytes: u64,
@@ -91,7 +92,11 @@ pub async fn oldest(
         let mut has_more = false;
         for ((candidate, partition), count) in candidates.iter_mut().zip(partitions).zip(&counts) {
             if candidate.needs_more(*count) {
-                has_more |= list_more(candidate, partition).await?;
+                let place = partition.log().place();
+                let listed = replicas.unless_stalled(place.store.path(), list_more(candidate, partition)).await;
+                let what = "the disk of its log directory does not answer";
+                has_more |=
+                    listed.ok_or_else(|| StoreError::Refused { local_id: place.local_id, what: what.into() })??;
             }
         }
         if has_more {

@@ -164,7 +164,7 @@ impl Deleter {
             end_offset: one.high_watermark(),
             latest_plausible_ms,
         };
-        let chosen = choice::oldest(partitions, bounds, wanted_bytes).await;
+        let chosen = choice::oldest(&self.broker.replicas, partitions, bounds, wanted_bytes).await;
         let cuts = chosen.inspect_err(|error| debug!(%error, "cannot choose records to delete")).unwrap_or_default();
 
         let mut deleted = Deleted::default();
@@ -237,7 +237,11 @@ impl Deleter {
         let before = log.start_offset();
         // The choice took time, or another broker made it.
         let is_allowed = Policy::current(&self.broker).may_delete(partition) && partition.check_leader(-1).is_ok();
-        if !is_allowed || offset <= before || offset > partition.high_watermark() {
+        if !is_allowed
+            || self.broker.replicas.is_stalled(log)
+            || offset <= before
+            || offset > partition.high_watermark()
+        {
             return 0;
         }
 
@@ -245,9 +249,14 @@ impl Deleter {
         let index = partition.id().partition;
         let size_bytes = log.size_bytes();
         let written_bytes = partition.written_bytes();
-        let log_start_offset = match log.advance_start_offset(offset, Reason::FullDisk).await {
-            Ok(log_start_offset) => log_start_offset,
-            Err(error) => {
+        let deletion = log.advance_start_offset(offset, Reason::FullDisk);
+        let log_start_offset = match self.broker.replicas.unless_stalled(log.place().store.path(), deletion).await {
+            Some(Ok(log_start_offset)) => log_start_offset,
+            None => {
+                warn!(%topic, partition = index, offset, "a full disk hangs; the records below this offset go when it answers (ottla.disk.full.policy=delete)");
+                return 0;
+            }
+            Some(Err(error)) => {
                 warn!(%topic, partition = index, %error, "cannot delete old records of a full disk");
                 return 0;
             }

@@ -562,18 +562,21 @@ impl ReplicaManager {
                 self.report_missed_rewind(image, id);
                 continue;
             }
-            if !self.check(image, stray).await || !self.forget_stray(stray) {
+            let Some(store) = self.options.stores.get(stray.store) else { continue };
+            let is_stalled = || self.pending_changes.stalled.has_directory(store.path());
+            if is_stalled() || !self.check(image, stray).await || is_stalled() || !self.forget_stray(stray) {
                 continue;
             }
             removed += 1;
             self.newest_copies.forget(id);
             if let Some(partition) = &stray.suspended {
-                join_all(self.delete(vec![Arc::clone(partition)])).await;
+                self.unless_stalled(store.path(), join_all(self.delete(vec![Arc::clone(partition)]))).await;
                 continue;
             }
-            let Some(store) = self.options.stores.get(stray.store) else { continue };
-            submit_and_wait(store, vec![Write::Delete { local_id: stray.row.local_id }]).await?;
-            info!(partition = %id, log_dir = %store.path().display(), "removed a partition that had been set aside");
+            let deleted = submit_and_wait(store, vec![Write::Delete { local_id: stray.row.local_id }]);
+            if self.unless_stalled(store.path(), deleted).await.transpose()?.is_some() {
+                info!(partition = %id, log_dir = %store.path().display(), "removed a partition that had been set aside");
+            }
         }
 
         self.check_for_removal(image, is_due).await;
