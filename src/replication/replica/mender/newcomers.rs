@@ -2,7 +2,7 @@
 //! it is asked once, and its records go straight into the holes. The log gets no gap for that, because a search would stop
 //! all readers, and take the repaired replica and its copies out of the ISR together.
 //!
-//! In a compacted log, a returned value may be a deleted one. So that log first takes the newcomer's tombstones, and
+//! In a compacted log, a returned value may be a deleted one. So that log first takes the newcomer's later tombstones, and
 //! does get a gap behind the value until it has checked them. And it compares itself with the others, because the hole may have had tombstones.
 
 use kafka_protocol::messages::fetch_request::FetchPartition;
@@ -195,8 +195,13 @@ impl Attempt<'_> {
         }
 
         // The source may leave the partition at any time. If this fails, the tombstones still follow the values.
-        let purged = unread.start..log.purged_end()?;
-        if self.is_compacted && !purged.is_empty() && self.check_outdated(source).await? == Some(false) {
+        // Not within the holes: there, a batch of tombstones would tell the others that its values were compacted away.
+        let purged = unread.end..log.purged_end()?;
+        if self.is_compacted
+            && !unread.is_empty()
+            && !purged.is_empty()
+            && self.check_outdated(source).await? == Some(false)
+        {
             self.take_tombstones(source, purged).await?;
         }
 

@@ -12,6 +12,11 @@ use crate::store::{Durability, LogStore, Write};
 const AWAY: BrokerId = 3;
 
 fn check(history: impl AsyncFn(&mut World)) {
+    check_ends_with(Some("value"), history);
+}
+
+/// `lost`: the value of the given-up key on all replicas.
+fn check_ends_with(lost: Option<&str>, history: impl AsyncFn(&mut World)) {
     let run = async {
         let mut world = World::new(1).await;
         set_policy(&world, "compact").await;
@@ -20,7 +25,7 @@ fn check(history: impl AsyncFn(&mut World)) {
 
         world.heal().await;
         sleep(3 * SETTLED).await;
-        check_all_have(&mut world, "lost", Some("value")).await;
+        check_all_have(&mut world, "lost", lost).await;
         check_all_have(&mut world, "gone", None).await;
         for id in BROKERS {
             assert!(replica(&world, id).damage().lacks_tombstones_below.is_none(), "{id} never ends its comparison");
@@ -113,8 +118,9 @@ fn no_deleted_key_stays_if_the_newcomer_leaves_before_its_tombstones_have_follow
     check(async |world| {
         lose_values(world).await;
         bring_back(world).await;
-        // Both have the values, so neither can show the other that they are deleted.
-        until(|| [1, 2].iter().all(|id| has_key(world, *id, "lost"))).await;
+        until(|| has_key(world, 1, "lost") || has_key(world, 2, "lost")).await;
+        // If both had the deleted value, neither could show that to the other.
+        assert!(!has_key(world, 1, "gone") && !has_key(world, 2, "gone"), "a value has come before its tombstone");
         world.stop(AWAY).await;
         world.reassign_to(&[1, 2]).await;
         sleep(3 * SETTLED).await;
@@ -148,23 +154,36 @@ fn a_returned_value_stays_beside_a_copy_of_the_hole_that_has_no_note() {
     assert_eq!(archives::finding_in(1, run), None);
 }
 
+/// Broker 3 has the last copy, but has lost a tombstone. So it waits for a person.
+async fn bring_back_damaged(world: &mut World) {
+    write_apart(world, &["first"], Some("value")).await;
+    let offset = write_apart(world, &["lost"], Some("value")).await;
+    write(world, "gone", Some("value")).await;
+    let tombstone_offset = write_apart(world, &["gone"], None).await;
+    give_up(world, &[offset]).await;
+    for id in [1, 2] {
+        compact_replica(&replica(world, id)).await;
+    }
+
+    spoil(world, AWAY, tombstone_offset);
+    bring_back(world).await;
+    sleep(3 * SETTLED).await;
+    assert!(has_key(world, AWAY, "lost") && !has_key(world, 1, "lost"), "nobody has decided");
+}
+
 /// Its own damage makes it drop the values that the others have compacted away.
 #[test]
 fn a_damaged_replica_keeps_the_last_copy_when_it_compares_itself() {
     check(async |world| {
-        write_apart(world, &["first"], Some("value")).await;
-        let offset = write_apart(world, &["lost"], Some("value")).await;
-        write(world, "gone", Some("value")).await;
-        let tombstone_offset = write_apart(world, &["gone"], None).await;
-        give_up(world, &[offset]).await;
-        for id in [1, 2] {
-            compact_replica(&replica(world, id)).await;
-        }
-
-        spoil(world, AWAY, tombstone_offset);
-        bring_back(world).await;
-        sleep(3 * SETTLED).await;
-        assert!(has_key(world, AWAY, "lost") && !has_key(world, 1, "lost"), "nobody has decided");
+        bring_back_damaged(world).await;
         set_outdated_replica_policy(world, "copy").await;
+    });
+}
+
+#[test]
+fn a_person_can_give_up_the_last_copy_on_a_damaged_replica() {
+    check_ends_with(None, async |world| {
+        bring_back_damaged(world).await;
+        set_outdated_replica_policy(world, "ignore").await;
     });
 }
