@@ -517,7 +517,7 @@ impl Partition {
             self.note_match(leader_epoch);
             let committed = leader.high_watermark.min(log.end_offset());
             if committed > self.high_watermark() {
-                // Waiting fetches need only an estimate, and it may be too high.
+                // An estimate: it counts records before they are committed. At worst, a fetch waits for its limit.
                 let written_bytes = self.written_bytes();
                 let earlier_bytes = self.progress.committed_bytes.swap(written_bytes, Ordering::Relaxed);
                 self.progress.commit(committed, written_bytes.saturating_sub(earlier_bytes) as usize);

@@ -170,7 +170,12 @@ fn a_replica_that_has_missed_a_claim_evicts_nothing_unseen() {
 #[test]
 fn a_log_of_0_2_0_that_has_missed_a_claim_evicts_nothing_unseen() {
     let history = async {
-        let history = claim_empty_bucket().await;
+        let mut history = claim_empty_bucket().await;
+        // Its metadata have the claim before the upgrade.
+        history.remote.set_faults(Faults::OUTAGE);
+        history.world.start(LARGEST).await;
+        sleep(Duration::from_secs(3)).await;
+        history.world.stop(LARGEST).await;
         let log = history.world.stored(LARGEST, 0).expect("a log");
         let write = Write::State { local_id: log.local_id, state: vec![rows::row(rows::HANDLED_CLAIM, None)] };
         log.disk.submit(write, Durability::Synced, Box::new(|_| {})).expect("a disk");
