@@ -254,6 +254,7 @@ impl Deleter {
             Some(Ok(log_start_offset)) => log_start_offset,
             None => {
                 warn!(%topic, partition = index, offset, "a full disk hangs; the records below this offset go when it answers (ottla.disk.full.policy=delete)");
+                self.tell_losses(partition, before, offset);
                 return 0;
             }
             Some(Err(error)) => {

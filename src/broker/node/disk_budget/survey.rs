@@ -89,6 +89,8 @@ pub struct Survey {
     /// This broker, and the way to the others.
     coordinators: Option<(Arc<Broker>, Brokers)>,
     pub reads: Reads,
+    /// The last answer of this broker's coordinators.
+    own: Reads,
     others: BTreeMap<BrokerId, Answer>,
     asked_at: Option<Instant>,
     rests_until: Option<Instant>,
@@ -107,6 +109,7 @@ impl Survey {
         Self {
             coordinators: None,
             reads: Reads::default(),
+            own: Reads::default(),
             others: BTreeMap::new(),
             asked_at: None,
             rests_until: None,
@@ -129,7 +132,11 @@ impl Survey {
 
         let began = Instant::now();
         let leaders = self.group_leaders();
-        let (own, is_own_complete) = self.ask_own().await;
+        let (mut own, is_own_complete) = self.ask_own().await;
+        if !is_own_complete {
+            own.add_missing(&self.own);
+        }
+        self.own = own;
         let have_all_answered = self.ask_others(&leaders).await && is_own_complete;
         // A group whose coordinator is offline or has moved meanwhile is in no answer.
         if have_all_answered && !leaders.contains(&None) && leaders == self.group_leaders() {
@@ -146,7 +153,7 @@ impl Survey {
             // The next warning comes after as much time again.
             self.complete_at = Instant::now();
         }
-        self.reads = own;
+        self.reads = self.own.clone();
         // A group that has moved can be in two answers. A complete one of its present coordinator counts.
         let mut answers: Vec<&Answer> = self.others.values().collect();
         answers.sort_by_key(|answer| Reverse((answer.leaders == leaders && answer.is_complete, answer.at)));

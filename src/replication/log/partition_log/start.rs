@@ -12,7 +12,7 @@ impl PartitionLog {
     /// Drops the records below `offset`, as far as the reason allows. Returns the local start.
     pub async fn advance_start_offset(self: &Arc<Self>, offset: i64, reason: Reason) -> Result<i64, LogError> {
         let (sender, receiver) = oneshot::channel();
-        let removed = {
+        {
             let mut state = self.state.lock();
             let start = self.start_offset();
             let end = self.end_offset();
@@ -27,12 +27,18 @@ impl PartitionLog {
             if removed.is_empty() {
                 return Ok(start);
             }
-            self.queue_start(&mut state, removed.end, reason, Box::new(move |result| drop(sender.send(result))))?;
-            removed
-        };
+            // The caller may stop waiting for a disk that hangs.
+            let (log, end_offset) = (Arc::clone(self), removed.end);
+            let done = move |result: Result<(), StoreError>| {
+                if result.is_ok() {
+                    log.listener.removed(reason, removed);
+                }
+                drop(sender.send(result));
+            };
+            self.queue_start(&mut state, end_offset, reason, Box::new(done))?;
+        }
 
         receiver.await.unwrap_or(Err(StoreError::Closed))?;
-        self.listener.removed(reason, removed);
         self.forget_aborted()?;
         Ok(self.start_offset())
     }
