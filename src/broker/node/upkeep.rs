@@ -5,6 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tracing::{debug, info, warn};
 
@@ -241,9 +242,8 @@ async fn remove_truncated(broker: &Broker, interval: Duration, delay_ms: i64) {
                 let jumped_ms = time.jumped_ms(delay.as_millis().try_into().unwrap_or(i64::MAX));
                 delay.saturating_add(Duration::from_millis(jumped_ms.unsigned_abs()))
             };
-            if let Ok(Err(error)) =
-                tokio::task::spawn_blocking(move || truncated::remove_old(&log_dir, now, delay_of)).await
-            {
+            let removal = async { spawn_blocking(move || truncated::remove_old(&log_dir, now, delay_of)).await };
+            if let Some(Ok(Err(error))) = broker.replicas.unless_stalled(store.path(), removal).await {
                 warn!(log_dir = %store.path().display(), %error, "cannot delete old files of truncated records");
             }
         }

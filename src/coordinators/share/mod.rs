@@ -19,6 +19,7 @@ pub mod shard;
 pub mod state;
 pub mod telemetry;
 
+use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use metrics::Counter;
 use std::collections::BTreeMap;
@@ -203,7 +204,7 @@ impl ShareCoordinator {
     /// Removes everything about deleted topics.
     pub async fn topics_deleted(&self, topic_ids: Vec<Uuid>) {
         let topic_ids: Arc<[Uuid]> = topic_ids.into();
-        for partition in self.runtime.partitions() {
+        let clean = async |partition| {
             let topic_ids = topic_ids.clone();
             let cleaned = self.runtime.decide(partition, move |shard, effects| {
                 shard.topics_deleted(&topic_ids, effects);
@@ -212,7 +213,8 @@ impl ShareCoordinator {
             if let Err(error) = cleaned.await {
                 tracing::warn!(partition, %error, "cannot remove the state of share groups in deleted topics");
             }
-        }
+        };
+        join_all(self.runtime.partitions().into_iter().map(|partition| clean(partition))).await;
     }
 
     /// Runs a decision for each item, in one step per partition of the log. Returns the results in the order of the

@@ -47,7 +47,11 @@ async fn try_to_evict(archiver: &Archiver, partition: &Partition) -> bool {
         || partition.must_keep_deleted_offsets();
     let awaited_follower = partition.awaits_follower();
 
-    match evict(archiver, partition, archive.start_offset).await {
+    let eviction = evict(archiver, partition, archive.start_offset);
+    let Some(result) = archiver.replicas.unless_stalled(partition.log().place().store.path(), eviction).await else {
+        return true;
+    };
+    match result {
         Ok(()) | Err(LogError::OffsetOutOfRange { .. } | LogError::Truncating(_)) => {}
         Err(_) if partition.is_gone() => {}
         // The records stay until the bucket answers, or until the disk budget needs their space.

@@ -62,7 +62,7 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
             aged_at = Instant::now();
         }
         let check = |partition: Arc<Partition>| async move {
-            let result = retain(archiver, &partition, time, checks_age).await;
+            let result = archiver.unless_stalled(&partition, retain(archiver, &partition, time, checks_age)).await;
             archiver.note(&partition, Work::Retention, &result);
         };
         futures_util::stream::iter(led).for_each_concurrent(PARTITIONS_AT_ONCE, check).await;

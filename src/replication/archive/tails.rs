@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
@@ -69,6 +70,8 @@ struct Tail {
 struct Tails {
     archiver: Arc<Archiver>,
     paces: Arc<Paces>,
+    /// For one upload from a log directory that hangs.
+    stalled_turn: Arc<Semaphore>,
     copied: Chosen,
     known: BTreeMap<TopicIdPartition, Tail>,
     due: VecDeque<(Arc<Partition>, Due)>,
@@ -82,8 +85,17 @@ pub(super) async fn upload_when_due(archiver: &Arc<Archiver>) {
         return;
     }
     let (paces, copied, known, due) = Default::default();
-    let mut tails =
-        Tails { archiver: Arc::clone(archiver), paces, copied, known, due, running: JoinSet::new(), told_at: None };
+    let stalled_turn = Arc::new(Semaphore::new(1));
+    let mut tails = Tails {
+        archiver: Arc::clone(archiver),
+        paces,
+        stalled_turn,
+        copied,
+        known,
+        due,
+        running: JoinSet::new(),
+        told_at: None,
+    };
     let (mut looked_at, mut looked_bytes) = (Instant::now(), 0);
     loop {
         tokio::select! {
@@ -189,6 +201,9 @@ impl Tails {
             }
             let (archiver, paces, mut tail) = (Arc::clone(&self.archiver), Arc::clone(&self.paces), *known);
             known.is_busy = true;
+            // A disk that hangs may still be readable, and may have the only copy. But it must not take all turns.
+            let is_stalled = archiver.replicas.is_stalled(partition.log());
+            let stalled_turn = is_stalled.then(|| Arc::clone(&self.stalled_turn).try_acquire_owned().ok()).flatten();
             self.running.spawn(async move {
                 let Ok(no_repair) = partition.chain_lock().try_read() else {
                     // The last problem is not over, so nothing is noted.
@@ -197,7 +212,11 @@ impl Tails {
                 };
 
                 let began = Instant::now();
-                let result = catching_panics(tail.work(&archiver, &paces, &partition, due)).await;
+                let work = catching_panics(tail.work(&archiver, &paces, &partition, due));
+                let result = match stalled_turn {
+                    Some(_turn) => work.await,
+                    None => archiver.unless_stalled(&partition, work).await,
+                };
                 drop(no_repair);
                 match &result {
                     Err(ArchiveError::Log(error)) => drop(partition.read_failed(error)),

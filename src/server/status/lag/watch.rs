@@ -33,6 +33,8 @@ const MOST_LOOKED_UP: usize = 8;
 
 /// Clients commit every few seconds, so a partition is stuck if its offset stays for so long before unread records.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
+/// A share coordinator that lacks replicas does not answer. The other groups must not wait for it.
+const SHARE_GROUP_WITHIN: Duration = Duration::from_secs(10);
 
 /// The part of a log that consumers can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -273,7 +275,8 @@ fn is_compacted(broker: &Broker, image: &MetadataImage, id: &TopicIdPartition) -
 
 /// Partitions that the group has not begun are left out.
 async fn share_offsets(broker: &Broker, group_id: &str) -> ShareOffsets {
-    let Ok(described) = broker.share_groups.describe_offsets(group_id, None).await else {
+    let Ok(Ok(described)) = timeout(SHARE_GROUP_WITHIN, broker.share_groups.describe_offsets(group_id, None)).await
+    else {
         return ShareOffsets { offsets: Vec::new(), is_partial: true };
     };
     let image = broker.cluster.image();

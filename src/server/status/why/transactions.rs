@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::timeout;
 
 use super::{Finding, readable};
 use crate::api::Broker;
@@ -18,6 +19,8 @@ use crate::types::limits::SEARCH_MEMORY_BYTES;
 const USUAL: Duration = Duration::from_secs(1);
 /// Maximum number of transactions listed.
 const MOST_NAMED: usize = 5;
+/// A coordinator that lacks replicas does not answer, and the list only gives a name.
+const LISTED_WITHIN: Duration = Duration::from_millis(500);
 
 /// The transaction that keeps consumers with `isolation.level=read_committed` from reading on, if there is one.
 pub async fn holding(broker: &Broker, reader: &Connection, partition: &Arc<Partition>) -> Option<Finding> {
@@ -28,7 +31,7 @@ pub async fn holding(broker: &Broker, reader: &Connection, partition: &Arc<Parti
     let producers = partition.log().producers().ok()?;
     let (producer_id, producer) =
         producers.into_iter().find(|(_, known)| known.current_txn_first_offset == Some(first_offset))?;
-    let ids = broker.transactions.list().await.unwrap_or_default();
+    let ids = timeout(LISTED_WITHIN, broker.transactions.list()).await.ok().and_then(Result::ok).unwrap_or_default();
     let id = ids.iter().find(|(_, transaction)| transaction.producer.id == producer_id);
     let id = id.map_or_else(String::new, |(id, _)| format!(" (transactional.id {id})"));
     let began_ms = first_timestamp_ms(partition, first_offset).await;
