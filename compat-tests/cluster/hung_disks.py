@@ -15,6 +15,8 @@ from status_pages import page
 
 # Followers that lag must not be what shrinks the ISR.
 SETTINGS = {**SHORT_SESSIONS, "ottla.disk.stall.timeout.ms": 3000, "replica.lag.time.max.ms": 300_000}
+TIERED = ("--config", "remote.storage.enable=true", "--config", f"segment.bytes={1 << 20}")
+KILOBYTE = "x" * 1000
 
 
 def prepare(cluster: Cluster, node: Node, below: str) -> pathlib.Path:
@@ -192,42 +194,62 @@ def test_a_log_directory_that_hangs_stops_no_mending_in_another_one() -> None:
         eventually("it is mended", lambda: "has all records again that any replica has topic=well" in node.log, 30)
 
 
-@Schedule(seconds=10)
-def test_retention_goes_on_beside_a_log_directory_that_hangs() -> None:
+def add_bucket(cluster: Cluster) -> pathlib.Path:
+    bucket = cluster.folder / "bucket"
+    bucket.mkdir()
+    cluster.nodes[1].settings |= {"ottla.bucket.url": bucket.as_uri(), "ottla.bucket.interval.ms": 100}
+    return bucket
+
+
+def until_archived(bucket: pathlib.Path, least_bytes: int) -> None:
+    until("some are archived", lambda: sum(path.stat().st_size for path in bucket.rglob("*") if path.is_file()) > least_bytes)
+
+
+def check_retention_goes_on(key: str) -> None:
     cluster = Cluster(voters=1, log_dirs=2, settings=SETTINGS | {"log.retention.check.interval.ms": 200, "log.initial.task.delay.ms": 0})
     node = cluster.nodes[1]
+    bucket = add_bucket(cluster) if key.startswith("local.") else None
     switch = prepare(cluster, node, "more")
     with cluster:
         for directory, topic in enumerate(("well", "hung")):
             place_new_replicas(node, directory)
-            create(node, topic, "1")
-            write(node, topic, "old")
+            create(node, topic, "1", *(TIERED if bucket else ()))
+            write(node, topic, KILOBYTE, 4000)
+        if bucket:
+            until_archived(bucket, 5 << 20)
 
         switch.touch()
-        tool("configs", "--alter", "--topic", "hung", "--add-config", "retention.ms=1", node=node)
+        tool("configs", "--alter", "--topic", "hung", "--add-config", f"{key}=1", node=node)
         until("its retention hangs", lambda: "does not answer" in node.log)
-        tool("configs", "--alter", "--topic", "well", "--add-config", "retention.ms=1", node=node)
+        tool("configs", "--alter", "--topic", "well", "--add-config", f"{key}=1", node=node)
         eventually("the other one goes on", lambda: "dropped records from the disk topic=well" in node.log, 30)
+
+
+@Schedule(seconds=10)
+def test_retention_goes_on_beside_a_log_directory_that_hangs() -> None:
+    check_retention_goes_on("retention.ms")
+
+
+@Schedule(seconds=10)
+def test_local_retention_goes_on_beside_a_log_directory_that_hangs() -> None:
+    check_retention_goes_on("local.retention.ms")
 
 
 @Schedule(seconds=20)
 def test_a_full_disk_evicts_beside_a_log_directory_that_hangs() -> None:
-    cluster = Cluster(voters=1, log_dirs=2, settings=SETTINGS | {"ottla.disk.budget.bytes": 64 << 20, "ottla.bucket.interval.ms": 100})
+    cluster = Cluster(voters=1, log_dirs=2, settings=SETTINGS | {"ottla.disk.budget.bytes": 64 << 20})
     node = cluster.nodes[1]
-    bucket = cluster.folder / "bucket"
-    bucket.mkdir()
-    node.settings["ottla.bucket.url"] = bucket.as_uri()
+    bucket = add_bucket(cluster)
     switch = prepare(cluster, node, "more")
-    kilobyte = "x" * 1000
     with cluster:
         for directory, topic in enumerate(("well", "hung")):
             place_new_replicas(node, directory)
-            create(node, topic, "1", "--config", "remote.storage.enable=true", "--config", f"segment.bytes={1 << 20}")
+            create(node, topic, "1", *TIERED)
         # These are the oldest records, so they are evicted first.
-        write(node, "hung", kilobyte, 4000)
-        until("some are archived", lambda: sum(path.stat().st_size for path in bucket.rglob("*") if path.is_file()) > 2 << 20)
+        write(node, "hung", KILOBYTE, 4000)
+        until_archived(bucket, 2 << 20)
 
         switch.touch()
         for _ in range(16):
-            write(node, "well", kilobyte, 5000)
+            write(node, "well", KILOBYTE, 5000)
         assert "does not answer" in node.log

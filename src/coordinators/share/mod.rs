@@ -204,7 +204,8 @@ impl ShareCoordinator {
     /// Removes everything about deleted topics.
     pub async fn topics_deleted(&self, topic_ids: Vec<Uuid>) {
         let topic_ids: Arc<[Uuid]> = topic_ids.into();
-        let clean = async |partition| {
+        let topic_ids = &topic_ids;
+        let clean = |partition| async move {
             let topic_ids = topic_ids.clone();
             let cleaned = self.runtime.decide(partition, move |shard, effects| {
                 shard.topics_deleted(&topic_ids, effects);
@@ -214,7 +215,7 @@ impl ShareCoordinator {
                 tracing::warn!(partition, %error, "cannot remove the state of share groups in deleted topics");
             }
         };
-        join_all(self.runtime.partitions().into_iter().map(|partition| clean(partition))).await;
+        join_all(self.runtime.partitions().into_iter().map(clean)).await;
     }
 
     /// Runs a decision for each item, in one step per partition of the log. Returns the results in the order of the
