@@ -43,7 +43,7 @@ impl Patch {
         for own in self.batches.values().filter(is_compared).cloned().collect::<Vec<_>>() {
             let base_offset = own.header.base_offset;
             let other = others.get(&base_offset);
-            if other.is_none_or(Batch::is_stand_in) && self.source_holes.contains(&own.header.last_offset()) {
+            if self.source_holes.contains(&own.header.last_offset()) && own.may_be_missing_in(other)? {
                 self.has_kept_in_holes = true;
                 continue;
             }
@@ -116,6 +116,13 @@ impl Batch {
         self.header.record_count > 0 && !self.header.attributes.is_control()
     }
 
+    /// For a batch within the other replica's holes. That replica can take a batch's tombstones long before its values.
+    fn may_be_missing_in(&self, other: Option<&Self>) -> Result<bool, LogError> {
+        let Some(other) = other.filter(|other| !other.is_stand_in()) else { return Ok(true) };
+        let has_fewer = other.header.record_count < self.header.record_count;
+        Ok(has_fewer && other.offsets_of(|record| record.value.is_some())?.is_empty())
+    }
+
     fn offsets_of(&self, is_wanted: impl Fn(&Record<'_>) -> bool) -> Result<HashSet<i64>, LogError> {
         let mut offsets = HashSet::new();
         if self.has_data() {
@@ -146,5 +153,32 @@ impl Batch {
             return Ok(None);
         };
         Batch::parse(left.freeze()).map(Some)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::batch_builder::BatchBuilder;
+
+    #[test]
+    fn a_batch_with_only_its_tombstones_does_not_show_that_its_values_were_compacted_away() {
+        let mut builder = BatchBuilder::default();
+        for (key, value) in [("first", Some("value")), ("second", Some("value")), ("gone", None)] {
+            builder.add(1, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
+        }
+        let bytes = Bytes::from(builder.build().unwrap());
+        let view = BatchView::parse(&bytes).unwrap();
+        let whole = Batch::of(&view, &bytes);
+        let from_offset = |offset: i64| {
+            let left = retain(&view, None, DECOMPRESSED_BATCH_MAX_BYTES, |record| record.offset >= offset).unwrap();
+            let left = Bytes::from(left);
+            Batch::of(&BatchView::parse(&left).unwrap(), &left)
+        };
+
+        assert_eq!(whole.may_be_missing_in(None), Ok(true));
+        assert_eq!(whole.may_be_missing_in(Some(&from_offset(2))), Ok(true));
+        assert_eq!(whole.may_be_missing_in(Some(&from_offset(1))), Ok(false));
+        assert_eq!(from_offset(2).may_be_missing_in(Some(&from_offset(2))), Ok(false));
     }
 }

@@ -195,7 +195,7 @@ impl Attempt<'_> {
         }
 
         // The source may leave the partition at any time. If this fails, the tombstones still follow the values.
-        // Not within the holes: there, a batch of tombstones would tell the others that its values were compacted away.
+        // Those within the holes come with their batches.
         let purged = unread.end..log.purged_end()?;
         if self.is_compacted
             && !unread.is_empty()
