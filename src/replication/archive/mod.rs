@@ -125,16 +125,6 @@ impl Archiver {
         millis(self.config.load().bucket_interval_ms)
     }
 
-    /// The partitions of other log directories share the work's loop, turn or memory.
-    async fn unless_stalled<T>(
-        &self,
-        partition: &Partition,
-        work: impl Future<Output = Result<T, ArchiveError>>,
-    ) -> Result<T, ArchiveError> {
-        let done = self.replicas.unless_stalled(partition.log().place().store.path(), work).await;
-        done.unwrap_or_else(|| Err(ArchiveError::Waits("the disk of its log directory does not answer".to_owned())))
-    }
-
     /// Notes how some work has ended, for the log and for `/why`.
     fn note<T>(&self, partition: &Partition, work: Work, result: &Result<T, ArchiveError>) {
         let (topic, index) = (partition.topic(), partition.id().partition);

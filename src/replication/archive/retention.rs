@@ -62,8 +62,10 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
             aged_at = Instant::now();
         }
         let check = |partition: Arc<Partition>| async move {
-            let result = archiver.unless_stalled(&partition, retain(archiver, &partition, time, checks_age)).await;
-            archiver.note(&partition, Work::Retention, &result);
+            let work = retain(archiver, &partition, time, checks_age);
+            if let Some(result) = archiver.replicas.unless_stalled(partition.log().place().store.path(), work).await {
+                archiver.note(&partition, Work::Retention, &result);
+            }
         };
         futures_util::stream::iter(led).for_each_concurrent(PARTITIONS_AT_ONCE, check).await;
     }

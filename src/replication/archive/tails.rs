@@ -214,10 +214,15 @@ impl Tails {
                 let began = Instant::now();
                 let work = catching_panics(tail.work(&archiver, &paces, &partition, due));
                 let result = match stalled_turn {
-                    Some(_turn) => work.await,
-                    None => archiver.unless_stalled(&partition, work).await,
+                    Some(_turn) => Some(work.await),
+                    None => archiver.replicas.unless_stalled(partition.log().place().store.path(), work).await,
                 };
                 drop(no_repair);
+                let Some(result) = result else {
+                    // As a problem of uploads, it would also refuse the producers of other log directories.
+                    tail.rests_until = Instant::now() + archiver.interval();
+                    return (Arc::clone(&partition), tail);
+                };
                 match &result {
                     Err(ArchiveError::Log(error)) => drop(partition.read_failed(error)),
                     Err(ArchiveError::Bucket(error)) if error.is_loss() => partition.request_audit(),
