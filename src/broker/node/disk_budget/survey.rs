@@ -89,7 +89,7 @@ pub struct Survey {
     /// This broker, and the way to the others.
     coordinators: Option<(Arc<Broker>, Brokers)>,
     pub reads: Reads,
-    /// The last answer of this broker's coordinators.
+    /// The last known positions of this broker's groups. They count if nobody answers for a group.
     own: Reads,
     others: BTreeMap<BrokerId, Answer>,
     asked_at: Option<Instant>,
@@ -132,11 +132,11 @@ impl Survey {
 
         let began = Instant::now();
         let leaders = self.group_leaders();
-        let (mut own, is_own_complete) = self.ask_own().await;
+        let (own, is_own_complete) = self.ask_own().await;
+        let earlier = std::mem::replace(&mut self.own, own.clone());
         if !is_own_complete {
-            own.add_missing(&self.own);
+            self.own.add_missing(&earlier);
         }
-        self.own = own;
         let have_all_answered = self.ask_others(&leaders).await && is_own_complete;
         // A group whose coordinator is offline or has moved meanwhile is in no answer.
         if have_all_answered && !leaders.contains(&None) && leaders == self.group_leaders() {
@@ -153,11 +153,12 @@ impl Survey {
             // The next warning comes after as much time again.
             self.complete_at = Instant::now();
         }
-        self.reads = self.own.clone();
+        self.reads = own;
         // A group that has moved can be in two answers. A complete one of its present coordinator counts.
         let mut answers: Vec<&Answer> = self.others.values().collect();
         answers.sort_by_key(|answer| Reverse((answer.leaders == leaders && answer.is_complete, answer.at)));
         answers.into_iter().for_each(|answer| self.reads.add_missing(&answer.reads));
+        self.reads.add_missing(&self.own);
         self.asked_at = Some(Instant::now());
         true
     }
