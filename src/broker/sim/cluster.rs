@@ -780,6 +780,10 @@ async fn a_restarted_leader_of_the_quorum_hears_again_what_replicas_have() {
     sleep(Duration::from_secs(15)).await;
     let leader = world.quorum.leader().await.node_id();
     world.kill(leader).await;
-    let healed = timeout(Duration::from_secs(10), world.heal()).await;
-    assert!(healed.is_ok(), "the election waits for a replica that is there: {:#?}", world.seen.lock().events);
+    world.end_faults().await;
+    sleep(Duration::from_secs(10)).await;
+    let leads = |(_, _, replica): &(BrokerId, i32, Arc<Partition>)| replica.check_leader(-1).is_ok();
+    let led = world.hosted().into_iter().filter(leads).count();
+    assert_eq!(led, PARTITIONS as usize, "the election waits for a replica that is there");
+    world.heal().await;
 }
