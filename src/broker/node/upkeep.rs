@@ -243,7 +243,7 @@ async fn remove_truncated(broker: &Broker, interval: Duration, delay_ms: i64) {
                 delay.saturating_add(Duration::from_millis(jumped_ms.unsigned_abs()))
             };
             let removal = async { spawn_blocking(move || truncated::remove_old(&log_dir, now, delay_of)).await };
-            if let Some(Ok(Err(error))) = broker.replicas.unless_stalled(store.path(), removal).await {
+            if let Some(Ok(Err(error))) = broker.replicas.unless_directory_stalled(store.path(), removal).await {
                 warn!(log_dir = %store.path().display(), %error, "cannot delete old files of truncated records");
             }
         }

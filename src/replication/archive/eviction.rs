@@ -48,7 +48,7 @@ async fn try_to_evict(archiver: &Archiver, partition: &Partition) -> bool {
     let awaited_follower = partition.awaits_follower();
 
     let eviction = evict(archiver, partition, archive.start_offset);
-    let Some(result) = archiver.replicas.unless_stalled(partition.log().place().store.path(), eviction).await else {
+    let Some(result) = archiver.replicas.unless_stalled(partition.log(), eviction).await else {
         return true;
     };
     match result {

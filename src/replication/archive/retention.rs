@@ -63,7 +63,7 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
         }
         let check = |partition: Arc<Partition>| async move {
             let work = retain(archiver, &partition, time, checks_age);
-            if let Some(result) = archiver.replicas.unless_stalled(partition.log().place().store.path(), work).await {
+            if let Some(result) = archiver.replicas.unless_stalled(partition.log(), work).await {
                 archiver.note(&partition, Work::Retention, &result);
             }
         };

@@ -215,7 +215,7 @@ impl Tails {
                 let work = catching_panics(tail.work(&archiver, &paces, &partition, due));
                 let result = match stalled_turn {
                     Some(_turn) => Some(work.await),
-                    None => archiver.replicas.unless_stalled(partition.log().place().store.path(), work).await,
+                    None => archiver.replicas.unless_stalled(partition.log(), work).await,
                 };
                 drop(no_repair);
                 let Some(result) = result else {

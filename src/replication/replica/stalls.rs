@@ -58,19 +58,29 @@ impl ReplicaManager {
         self.pending_changes.stalled.has(log)
     }
 
-    /// For a loop that also serves other log directories: gives the work up once this one counts as stalled. What the
-    /// work has queued in the store is still written when the disk answers.
-    pub async fn unless_stalled<T>(&self, directory: &Path, work: impl Future<Output = T>) -> Option<T> {
-        let stalls = async {
-            while !self.pending_changes.stalled.has_directory(directory) {
-                sleep(CHECK_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = stalls => None,
-            done = work => Some(done),
+    /// For a loop that also serves other log directories: drops the work once this log's directory counts as stalled.
+    /// What the work has queued in the store is still written when the disk answers.
+    pub async fn unless_stalled<T>(&self, log: &PartitionLog, work: impl Future<Output = T>) -> Option<T> {
+        // It must not hold the log's place: after a move, that would keep the old copy on its disk.
+        unless(|| self.is_stalled(log), work).await
+    }
+
+    /// As [`Self::unless_stalled`], for work that has no open log.
+    pub async fn unless_directory_stalled<T>(&self, directory: &Path, work: impl Future<Output = T>) -> Option<T> {
+        unless(|| self.pending_changes.stalled.has_directory(directory), work).await
+    }
+}
+
+async fn unless<T>(is_stalled: impl Fn() -> bool, work: impl Future<Output = T>) -> Option<T> {
+    let stalls = async {
+        while !is_stalled() {
+            sleep(CHECK_INTERVAL).await;
         }
+    };
+    tokio::select! {
+        biased;
+        () = stalls => None,
+        done = work => Some(done),
     }
 }
 

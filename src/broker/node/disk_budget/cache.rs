@@ -108,7 +108,7 @@ async fn evict_oldest(replicas: &ReplicaManager, partitions: &[Arc<Partition>], 
 
 async fn evict(replicas: &ReplicaManager, Cut { partition, offset }: &Cut) -> u64 {
     let retention = Retention { older_than_ms: None, keep_bytes: Some(0), end_offset: *offset, untimed_end_offset: 0 };
-    let evicted = replicas.unless_stalled(partition.log().place().store.path(), partition.evict(retention)).await;
+    let evicted = replicas.unless_stalled(partition.log(), partition.evict(retention)).await;
     evicted.unwrap_or(Ok(0)).unwrap_or_else(|error| {
         warn!(topic = %partition.topic(), partition = partition.id().partition, %error, "cannot evict records from a nearly full disk");
         0

@@ -74,7 +74,8 @@ fn choose(candidates: &[Candidate], wanted_bytes: u64) -> Vec<usize> {
     counts
 }
 
-/// Lists as many runs as [`choose`] needs, and returns its choice. Changes nothing.
+/// Lists as many runs as [`choose`] needs, and returns its choice. Changes nothing. It chooses nothing while the disk
+/// of one of these logs hangs.
 ///
 /// # Errors
 /// If a log cannot be listed. It may have the oldest records, so no others are chosen in their place.
@@ -92,11 +93,9 @@ pub async fn oldest(
         let mut has_more = false;
         for ((candidate, partition), count) in candidates.iter_mut().zip(partitions).zip(&counts) {
             if candidate.needs_more(*count) {
-                let place = partition.log().place();
-                let listed = replicas.unless_stalled(place.store.path(), list_more(candidate, partition)).await;
-                let what = "the disk of its log directory does not answer";
-                has_more |=
-                    listed.ok_or_else(|| StoreError::Refused { local_id: place.local_id, what: what.into() })??;
+                let listed = replicas.unless_stalled(partition.log(), list_more(candidate, partition)).await;
+                let Some(listed) = listed else { return Ok(Vec::new()) };
+                has_more |= listed?;
             }
         }
         if has_more {

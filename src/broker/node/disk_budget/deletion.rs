@@ -250,7 +250,7 @@ impl Deleter {
         let size_bytes = log.size_bytes();
         let written_bytes = partition.written_bytes();
         let deletion = log.advance_start_offset(offset, Reason::FullDisk);
-        let log_start_offset = match self.broker.replicas.unless_stalled(log.place().store.path(), deletion).await {
+        let log_start_offset = match self.broker.replicas.unless_stalled(log, deletion).await {
             Some(Ok(log_start_offset)) => log_start_offset,
             None => {
                 warn!(%topic, partition = index, offset, "a full disk hangs; the records below this offset go when it answers (ottla.disk.full.policy=delete)");

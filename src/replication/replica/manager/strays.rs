@@ -570,11 +570,11 @@ impl ReplicaManager {
             removed += 1;
             self.newest_copies.forget(id);
             if let Some(partition) = &stray.suspended {
-                self.unless_stalled(store.path(), join_all(self.delete(vec![Arc::clone(partition)]))).await;
+                self.unless_directory_stalled(store.path(), join_all(self.delete(vec![Arc::clone(partition)]))).await;
                 continue;
             }
             let deleted = submit_and_wait(store, vec![Write::Delete { local_id: stray.row.local_id }]);
-            if self.unless_stalled(store.path(), deleted).await.transpose()?.is_some() {
+            if self.unless_directory_stalled(store.path(), deleted).await.transpose()?.is_some() {
                 info!(partition = %id, log_dir = %store.path().display(), "removed a partition that had been set aside");
             }
         }
