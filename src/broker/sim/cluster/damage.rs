@@ -6,8 +6,9 @@ use std::ops::Range;
 
 use super::*;
 use crate::cluster::decide::reassignments::{self, Permissions, Reassignment};
+use crate::replica::rows;
 use crate::sim::memory_store::{Fault, MemoryStore};
-use crate::store::{LocalId, LogStore, ReadRequest, RunInfo};
+use crate::store::{Durability, LocalId, LogStore, ReadRequest, RunInfo, Write};
 
 const ROUNDS: usize = 10;
 
@@ -38,6 +39,17 @@ impl World {
             let row = disk.partitions().expect("rows").into_iter().find(|row| row.id.partition == partition)?;
             Some(Stored { disk, local_id: row.local_id })
         })
+    }
+
+    /// Deletes a row of all logs of a stopped broker, as if 0.2.0 had written them.
+    pub(super) fn delete_row(&self, id: BrokerId, name: &'static [u8]) {
+        for disk in self.machines.lock()[&id].disks() {
+            for log in disk.partitions().expect("rows") {
+                let write = Write::State { local_id: log.local_id, state: vec![rows::row(name, None)] };
+                disk.submit(write, Durability::Synced, Box::new(|_| {})).expect("a disk");
+            }
+        }
+        self.settle();
     }
 
     /// Whether other replicas have all records at these offsets intact, and all of them were acknowledged.

@@ -5,8 +5,6 @@ use super::last_copies::{CLEANUP_POLICY, COPY_DISABLE, DELETE_ON_DISABLE, ENABLE
 use super::*;
 use crate::cluster::Decision;
 use crate::cluster::metadata::record::Record;
-use crate::replica::rows;
-use crate::store::{Durability, LogStore, Write};
 
 const FORMER: BrokerId = 3;
 
@@ -88,13 +86,7 @@ impl History {
     /// 0.2.0 does not store which offsets a log has evicted.
     async fn stop_as_last_release(&mut self) {
         self.world.stop(FORMER).await;
-        for disk in self.world.machines.lock()[&FORMER].disks() {
-            for log in disk.partitions().expect("rows") {
-                let write = Write::State { local_id: log.local_id, state: vec![rows::row(b"evicted", None)] };
-                disk.submit(write, Durability::Synced, Box::new(|_| {})).expect("a disk");
-            }
-        }
-        self.world.settle();
+        self.world.delete_row(FORMER, b"evicted");
     }
 
     /// Each move must end by itself, and the last replicas must deliver all records.

@@ -6,7 +6,7 @@ use super::*;
 use crate::cluster::metadata::owner::OwnerChange;
 use crate::cluster::metadata::record::Record;
 use crate::replica::rows;
-use crate::store::{Durability, LogStore, Retention, Write};
+use crate::store::Retention;
 
 const EVERYTHING: Retention =
     Retention { older_than_ms: None, keep_bytes: Some(0), end_offset: i64::MAX, untimed_end_offset: 0 };
@@ -176,10 +176,7 @@ fn a_log_of_0_2_0_that_has_missed_a_claim_evicts_nothing_unseen() {
         history.world.start(LARGEST).await;
         sleep(Duration::from_secs(3)).await;
         history.world.stop(LARGEST).await;
-        let log = history.world.stored(LARGEST, 0).expect("a log");
-        let write = Write::State { local_id: log.local_id, state: vec![rows::row(rows::HANDLED_CLAIM, None)] };
-        log.disk.submit(write, Durability::Synced, Box::new(|_| {})).expect("a disk");
-        history.world.settle();
+        history.world.delete_row(LARGEST, rows::HANDLED_CLAIM);
         history.check_return().await;
     };
     assert_eq!(finding_in(1, history), None);

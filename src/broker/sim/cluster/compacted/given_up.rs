@@ -7,7 +7,6 @@ use super::super::divergence::{
 use super::deleted_keys::{find_damage, spoil, write_apart};
 use super::*;
 use crate::replica::rows;
-use crate::store::{Durability, LogStore, Write};
 
 const AWAY: BrokerId = 3;
 
@@ -139,10 +138,7 @@ fn a_returned_value_stays_beside_a_copy_of_the_hole_that_has_no_note() {
 
         // As if it had copied the hole with 0.2.0.
         world.stop(2).await;
-        let stored = world.stored(2, 0).expect("a replica");
-        let deletion = Write::State { local_id: stored.local_id, state: vec![rows::row(rows::GIVEN_UP, None)] };
-        stored.disk.submit(deletion, Durability::Synced, Box::new(|_| {})).expect("a disk");
-        world.settle();
+        world.delete_row(2, rows::GIVEN_UP);
         world.start(2).await;
         sleep(SETTLED).await;
         assert!(!replica(&world, 2).has_holes_to_announce());
