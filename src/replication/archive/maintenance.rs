@@ -26,7 +26,7 @@ struct Backoff {
 
 struct Maintenance {
     archiver: Arc<Archiver>,
-    /// Apart from the others, which are held for as long as a backfill waits for its own turn.
+    /// Repairs have their own turns, because queued backfills can hold all the others for hours.
     repair_turns: Arc<Semaphore>,
     untiering_turns: Arc<Semaphore>,
     backfill_turns: Arc<Semaphore>,

@@ -275,7 +275,7 @@ impl Work {
             return Ok(None);
         }
         let is_held = log.is_moving() || log.is_content_kept() || partition.gap().is_some() || partition.is_tiered();
-        // The other log directories would wait for it.
+        // A pass on a hung disk would stop the compaction of all other log directories.
         let is_stalled = self.parts.replicas.is_stalled(log);
         if matches!(health, Health::ReadOnly { .. }) || is_stalled || is_held || known.rests_until > Instant::now() {
             return Ok(None);

@@ -44,7 +44,7 @@ impl Replicator {
     /// Runs until it is dropped.
     pub async fn run(self) {
         let replicator = Arc::new(self);
-        // It reads indexes, and a disk that hangs would stop all loops of this task.
+        // `orphans::tell` blocks while it reads an index. On a hung disk, that would stop all the loops below.
         let (mut tasks, for_orphans) = (VitalTasks::default(), Arc::clone(&replicator));
         tasks.spawn(async move { orphans::tell(&for_orphans).await });
 

@@ -219,8 +219,8 @@ impl Attempt<'_> {
         Ok(true)
     }
 
-    /// A replica that has copied this log's holes while it ran 0.2.0 has no note of them. So each one counts as having
-    /// them that has given nothing, while another one has.
+    /// A replica that has copied this log's holes while it ran 0.2.0 has no note of them. So once some replica has
+    /// filled the holes here, each other one is assumed to have them still.
     fn unnoted_holes_of(&self, source: BrokerId) -> Result<Option<GivenUp>, LogError> {
         let Some(own) = self.partition.given_up() else { return Ok(None) };
         let place = self.partition.log().place();

@@ -3,7 +3,8 @@
 //! all readers, and take the repaired replica and its copies out of the ISR together.
 //!
 //! In a compacted log, a returned value may be a deleted one. So that log first takes the newcomer's later tombstones, and
-//! does get a gap behind the value until it has checked them. And it compares itself with the others, because the hole may have had tombstones.
+//! does get a gap behind the value until it has checked them. And it compares itself with the others, because the hole may
+//! have had tombstones.
 
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use std::collections::BTreeSet;
