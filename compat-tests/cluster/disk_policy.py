@@ -223,6 +223,18 @@ def test_disk_policy_is_delete_with_a_budget_which_all_log_directories_share() -
         assert "ottla.disk.full.policy is delete, because ottla.disk.budget.bytes is set" in node.log
 
 
+@Schedule(seconds=10)
+def test_disk_policy_leaves_a_small_budget_to_the_records() -> None:
+    """The first record file of each directory is made before the budget is known, and two of them exceed it."""
+    settings = {"ottla.disk.budget.bytes": 32 << 20, "ottla.disk.full.policy": "refuse"}
+    with Cluster(1, settings=settings, log_dirs=2) as cluster:
+        node = cluster.nodes[1]
+        for topic in ("idle", "orders"):
+            create(node, topic, "1")
+        write(node, "orders", range(80))
+        read_all_and_commit(node, "orders", 80)
+
+
 @Schedule(seconds=15)
 def test_disk_policy_deletes_nothing_whose_files_a_backup_holds() -> None:
     with small_disk(DELETE) as cluster:

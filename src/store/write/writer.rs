@@ -514,6 +514,7 @@ impl Writer {
             self.file_manager.check_space();
         }
         self.remove_condemned()?;
+        self.shorten_current_file();
         self.ask_for_moves();
         Ok(())
     }

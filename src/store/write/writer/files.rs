@@ -71,6 +71,26 @@ impl Writer {
         Ok(())
     }
 
+    /// The current file counts in full, and may be from before the budget was known. Its unused space alone can exceed
+    /// the budget, and then no record would ever come to fill it.
+    pub(super) fn shorten_current_file(&mut self) {
+        if self.shared.used_bytes() <= self.shared.budget_bytes() {
+            return;
+        }
+        let room_bytes = self.next_file_bytes(0);
+        let Some(current) = self.current.as_mut().filter(|current| current.room_bytes() > 2 * room_bytes) else {
+            return;
+        };
+
+        let size_bytes = current.position + room_bytes;
+        match current.file.set_len(size_bytes) {
+            Ok(()) => current.size_bytes = size_bytes,
+            Err(error) => return tracing::debug!(%error, "cannot shorten the current record file"),
+        }
+        self.note_used_bytes();
+        self.file_manager.check_space();
+    }
+
     fn next_file(&mut self, needed: u64) -> Result<NewFile, StoreError> {
         let mut file = self.file_manager.take(self.affordable_file_bytes(needed));
         if is_disk_full(&file) {
