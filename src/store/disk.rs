@@ -203,6 +203,7 @@ impl DiskStore {
             table: shared.table.clone(),
             reader: shared.reader.clone(),
             moves: shared.moves.clone(),
+            timers: shared.timers.clone(),
             writer: shared.clone(),
         };
         let mover = Mover::new(context, disk.clone(), store_id, recovered.next_moved_file_id);

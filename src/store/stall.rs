@@ -73,6 +73,7 @@ impl StallTimer {
 pub(crate) struct StallTimers {
     pub writes: StallTimer,
     pub reads: StallTimer,
+    /// Also the mover's writes, for which no client waits either.
     pub syncs: StallTimer,
 }
 

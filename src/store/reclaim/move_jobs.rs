@@ -1,6 +1,6 @@
 //! The jobs of the mover ([`super::mover`]): the writer and compaction add them, and the mover's thread takes them.
 
-use ahash::HashSet;
+use ahash::{HashMap, HashSet};
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::io;
@@ -10,6 +10,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 use crate::{Condition, Replacement, StoreError};
+
+/// How long a file that could not be read is left out.
+const UNREADABLE_PAUSE: Duration = Duration::from_secs(20);
 
 /// Work for the mover.
 pub(crate) enum Job {
@@ -34,6 +37,8 @@ pub(crate) struct Moves {
     thread: Mutex<Option<JoinHandle<()>>>,
     /// Files with damage. They stay as they are until a repair.
     damaged_files: Mutex<HashSet<u64>>,
+    /// Files that may be intact but could not be read, and when that was.
+    unreadable_files: Mutex<HashMap<u64, Instant>>,
 }
 
 impl Default for Moves {
@@ -44,6 +49,7 @@ impl Default for Moves {
             bytes_per_s: AtomicU64::new(u64::MAX),
             thread: Mutex::default(),
             damaged_files: Mutex::default(),
+            unreadable_files: Mutex::default(),
         }
     }
 }
@@ -87,8 +93,16 @@ impl Moves {
         self.damaged_files.lock().insert(file_id)
     }
 
+    /// Excludes a file from moves for a while. Otherwise each job would begin with it.
+    pub(crate) fn postpone(&self, file_id: u64) {
+        let mut files = self.unreadable_files.lock();
+        files.retain(|_, failed_at| failed_at.elapsed() < UNREADABLE_PAUSE);
+        files.insert(file_id, Instant::now());
+    }
+
     pub(crate) fn is_left_alone(&self, file_id: u64) -> bool {
-        self.damaged_files.lock().contains(&file_id)
+        let failed_at = self.unreadable_files.lock().get(&file_id).copied();
+        failed_at.is_some_and(|at| at.elapsed() < UNREADABLE_PAUSE) || self.damaged_files.lock().contains(&file_id)
     }
 
     /// Ends the thread after its current step. Drops the jobs that it has not begun.

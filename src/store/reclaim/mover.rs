@@ -28,6 +28,7 @@ use crate::io::group_memory::Room;
 use crate::io::{BLOCK_BYTES, Disk, WriteMode};
 use crate::options::StoreOptions;
 use crate::read::Reader;
+use crate::stall::StallTimers;
 use crate::types::crc::crc32c_append;
 use crate::{Condition, LocalId, Replacement, StoreError};
 
@@ -84,6 +85,7 @@ pub(crate) struct MoverContext {
     pub table: Arc<Table>,
     pub reader: Arc<Reader>,
     pub moves: Arc<Moves>,
+    pub timers: Arc<StallTimers>,
     pub writer: Arc<dyn WriterLink>,
 }
 
@@ -179,7 +181,8 @@ impl Mover {
         while let Some(job) = self.shared.moves.next() {
             match job {
                 Job::Empty(file_ids) => {
-                    if let Err(error) = self.empty(file_ids) {
+                    if let Err(error) = self.empty(file_ids.clone()) {
+                        self.postpone_source(&error, &file_ids);
                         self.give_up(&error);
                     }
                 }
@@ -193,6 +196,15 @@ impl Mover {
             }
         }
         self.close_output();
+    }
+
+    /// If one of these files is the cause of the error, the next jobs empty the others.
+    fn postpone_source(&self, error: &StoreError, file_ids: &[u64]) {
+        if let StoreError::Io { file, .. } | StoreError::UnreadableRun { file, .. } = error
+            && let Some(file_id) = file_id_of(file).filter(|file_id| file_ids.contains(file_id))
+        {
+            self.shared.moves.postpone(file_id);
+        }
     }
 
     /// Drops unfinished work. The runs stay where they are.
@@ -422,6 +434,7 @@ impl Mover {
                 if !self.shared.writer.has_room_for(size_bytes) {
                     return Err(failed(self.next_file_id, &rustix::io::Errno::NOSPC.into()));
                 }
+                let _running = self.shared.timers.syncs.run();
                 let file = make_file(&*self.disk, self.store_id, self.next_file_id, size_bytes)
                     .map_err(|error| failed(self.next_file_id, &error))?;
                 self.next_file_id += 1;
@@ -457,7 +470,9 @@ impl Mover {
             previous_crc: output.group_crc,
         };
         let laid_out = lay_out(&mut entries, place, Room::alone);
+        let running = self.shared.timers.syncs.run();
         let written = output.file.file.write_at(&laid_out.bytes, output.position, WriteMode::Cached);
+        drop(running);
         written.map_err(|error| failed(seed.file_id, &error))?;
         output.position += laid_out.bytes.len() as u64;
         output.unverified_crc = crc32c_append(output.unverified_crc, &laid_out.bytes);
@@ -497,6 +512,7 @@ impl Mover {
         }
         let place = match &mut self.output {
             Some(output) => {
+                let _running = self.shared.timers.syncs.run();
                 output.sync_and_verify(&*self.disk).map_err(|error| failed(output.file.seed.file_id, &error))?;
                 output.is_known = true;
                 Some((output.file.seed, output.position))

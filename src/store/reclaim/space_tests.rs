@@ -70,6 +70,34 @@ fn kept_records_do_not_keep_dead_neighbours_on_the_disk() {
     }
 }
 
+#[test]
+fn a_file_that_cannot_be_opened_does_not_keep_the_others_on_the_disk() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let store = open(folder.path());
+    let (kept, short) = (create(&store, 0), create(&store, 1));
+    for offset in 0..1_000 {
+        let appends = [(kept, 1_000 + offset as usize), (short, 18_000)];
+        write_all(&store, appends.map(|(id, length)| Write::Append(append_of(id, offset, 1, length))).into())
+            .expect("append");
+    }
+    crate::conformance::block_on(store.close()).expect("close");
+    drop(store);
+
+    // The first file is the emptiest. A link to itself fails also for root, and is no sign of a loss.
+    let store = open(folder.path());
+    let first = folder.path().join("records").join(file_name(1));
+    std::fs::remove_file(&first).expect("remove");
+    std::os::unix::fs::symlink(&first, &first).expect("link");
+
+    write(&store, Write::SetLogStart { local_id: short, log_start_offset: 1_000, state: Vec::new() }).expect("start");
+    let mut offsets = 1_000..;
+    wait_until("dead records go", || {
+        write(&store, Write::Append(append_of(kept, offsets.next().expect("an offset"), 1, 100))).expect("append");
+        let on_disk = bytes_on_disk(folder.path());
+        if on_disk <= 10 * MIB { Ok(()) } else { Err(format!("{on_disk} bytes on the disk")) }
+    });
+}
+
 /// Also when nothing is written after the last deletion.
 #[test]
 fn the_used_space_is_told_as_it_is() {
