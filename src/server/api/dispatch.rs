@@ -14,7 +14,7 @@ use super::request::context::{
     Begun, CloseReason, ClosedBy, Connection, Dispatch, FirstStage, Outcome, Reply, RequestContext, Scope,
 };
 use super::request::error_tally::ErrorTally;
-use super::request::login::Login;
+use super::request::login::{Login, is_part_of_login};
 use super::request::quotas::Work;
 use super::request::request_metrics::{RequestClock, RequestMetrics};
 use super::share_groups::share_answers;
@@ -66,7 +66,9 @@ impl Dispatch for Dispatcher {
             }
             return answer_node(Arc::clone(&self.broker), Arc::clone(connection), parsed, frame, memory);
         }
-        if scope != Scope::Controller && self.broker.cluster.is_stale() {
+        // A controller with stale metadata may accept an old password, and the quorum's leader trusts the users that it
+        // names. So it allows only the login, which other nodes need.
+        if self.broker.cluster.is_stale() && !(scope == Scope::Controller && is_part_of_login(parsed.api_key)) {
             return refuse(CloseReason::StaleMetadata);
         }
         let context = RequestContext {

@@ -287,7 +287,7 @@ pub fn api_name(api_key: i16) -> String {
 pub enum CloseReason {
     #[error("the request does not parse: {0}")]
     Malformed(String),
-    #[error("this broker cannot write its metadata log, so clients must use the others; check its disk")]
+    #[error("this node cannot write its metadata log, so clients must use the others; check its disk")]
     StaleMetadata,
     #[error("this broker waits for a majority of the metadata quorum; start the other brokers")]
     NoQuorum,

@@ -93,6 +93,10 @@ pub enum Answer {
     },
 }
 
+pub fn is_part_of_login(api_key: i16) -> bool {
+    [ApiVersionsRequest::KEY, SaslHandshakeRequest::KEY, SaslAuthenticateRequest::KEY].contains(&api_key)
+}
+
 /// Without anything that belongs to the login.
 impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
