@@ -1,10 +1,12 @@
 """Disks that hang without an error."""
 
+import contextlib
 import pathlib
 import subprocess
 import time
 import urllib.error
 
+from confirmed_retention import EAGER, write_one_key
 from load import Writer, read_all
 from losses import RECORDS, create, log_dirs, read, write
 from nodes import Cluster, Node, eventually, free_ports, pause, resume, tool, until
@@ -12,6 +14,7 @@ from replication import SHORT_SESSIONS, Load, in_sync, until_in_sync
 from runner import Schedule
 from scrubs import OFTEN, rot
 from status_pages import page
+from wire.connection import Closed, Connection
 
 # Followers that lag must not be what shrinks the ISR.
 SETTINGS = {**SHORT_SESSIONS, "ottla.disk.stall.timeout.ms": 3000, "replica.lag.time.max.ms": 300_000}
@@ -51,6 +54,17 @@ def refusal(node: Node, path: str) -> str:
     return ""
 
 
+def passes_on_as_controller(node: Node) -> bool:
+    """The leader trusts the user that a controller names, so one with old passwords must pass nothing on."""
+    change = {"ResourceType": 2, "ResourceName": "idle", "Configs": [{"Name": "retention.ms", "ConfigOperation": 0, "Value": "-1"}]}
+    with contextlib.closing(Connection(node.settings["listeners"].rpartition("//")[2])) as connection:
+        connection.send("IncrementalAlterConfigs", 1, {"Resources": [change], "ValidateOnly": True})
+        try:
+            return bool(connection.receive("IncrementalAlterConfigs", 1, 30)["Responses"][0]["ErrorCode"] == 0)
+        except Closed:
+            return False
+
+
 @Schedule(seconds=20)
 def test_a_node_with_a_hung_disk_hands_over_and_comes_back() -> None:
     """Its metadata log hangs, too, so it does not hear of the new leaders."""
@@ -67,11 +81,13 @@ def test_a_node_with_a_hung_disk_hands_over_and_comes_back() -> None:
         assert not is_healthy(sick)
         write(well, "idle", "meanwhile")
         assert "cannot follow the cluster's metadata" in refusal(sick, "/api/topics")
+        assert not passes_on_as_controller(sick)
 
         switch.unlink()
         until("it is healthy", lambda: is_healthy(sick))
         until_in_sync(cluster, topic="idle")
         assert read(sick, "idle", "meanwhile") == RECORDS
+        assert passes_on_as_controller(sick)
 
 
 @Schedule(seconds=15)
@@ -192,6 +208,32 @@ def test_a_log_directory_that_hangs_stops_no_mending_in_another_one() -> None:
         time.sleep(3)
         cluster.restart(source)
         eventually("it is mended", lambda: "has all records again that any replica has topic=well" in node.log, 30)
+
+
+@Schedule(seconds=20)
+def test_compaction_goes_on_beside_a_pass_that_hangs() -> None:
+    """No client writes to that directory, so only the pass can show that it hangs."""
+    rate = "log.cleaner.io.max.bytes.per.second"
+    cluster = Cluster(voters=1, log_dirs=2, settings=SETTINGS | {"log.cleaner.backoff.ms": 100})
+    node = cluster.nodes[1]
+    switch = prepare(cluster, node, "more/records")
+    with cluster:
+        tool("configs", "--alter", "--broker", 1, "--add-config", f"{rate}=1", node=node)
+        for directory, topic in enumerate(("well", "hung")):
+            place_new_replicas(node, directory)
+            create(node, topic, "1", *EAGER, "--config=flush.messages=1")
+        write_one_key(node, "hung")
+
+        switch.touch()
+        tool("configs", "--alter", "--broker", 1, "--delete-config", rate, node=node)
+        until("the pass hangs", lambda: "does not answer" in node.log)
+        write_one_key(node, "well")
+        eventually("the other topic is compacted", lambda: read(node, "well", "value") < RECORDS, 30)
+
+        switch.unlink()
+        until("it is healthy", lambda: is_healthy(node))
+        eventually("the pass ends", lambda: read(node, "hung", "value") < RECORDS, 30)
+        assert read_all(node.bootstrap, "hung", 1, "")[-1].value == f"value-{RECORDS - 1}"
 
 
 def add_bucket(cluster: Cluster) -> pathlib.Path:

@@ -120,7 +120,7 @@ pub fn compactor(broker: &Arc<Broker>) -> Result<Option<Compactor>, NodeError> {
         clean_ends: CleanEnds::new(brokers),
         time: ConfirmedTime::new(Arc::clone(&broker.cluster)),
         replicas: Arc::clone(&broker.replicas),
-        config: Box::new(move || configured.config()),
+        config: Arc::new(move || configured.config()),
         clock: Arc::clone(&broker.clock),
         open_memory: broker.open_memory.clone(),
         metrics: Arc::clone(&broker.metrics),

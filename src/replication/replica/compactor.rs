@@ -12,11 +12,12 @@ use ahash::RandomState;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::task::{LocalSet, spawn_local};
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
@@ -25,7 +26,7 @@ use crate::config::BrokerConfig;
 use crate::config::topic::TopicConfig;
 use crate::log::LogError;
 use crate::log::compaction::dirt::{Dirt, Rules};
-use crate::log::compaction::pass::{CompactionError, Order, compact};
+use crate::log::compaction::pass::{CompactionError, Order, Report, compact};
 use crate::metrics::Registry;
 use crate::store::{Health, Reserve, StoreError};
 use crate::types::budget::Budget;
@@ -56,7 +57,7 @@ pub struct CompactorParts {
     pub clean_ends: CleanEnds,
     pub time: ConfirmedTime,
     /// Returns the current configuration.
-    pub config: Box<dyn Fn() -> Arc<BrokerConfig> + Send>,
+    pub config: Arc<dyn Fn() -> Arc<BrokerConfig> + Send + Sync>,
     pub clock: SharedClock,
     /// For decompressed batches.
     pub open_memory: Budget,
@@ -74,7 +75,7 @@ impl Compactor {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let (stop, stopped) = oneshot::channel();
         let status = Status::shown_by(&parts.metrics, &parts.clock);
-        let (pace, shown) = (Pace::default(), Arc::clone(&status));
+        let (pace, shown) = (Arc::default(), Arc::clone(&status));
         let work = Work {
             parts,
             status,
@@ -95,7 +96,7 @@ impl Compactor {
                     () = work.run() => {}
                 }
             };
-            if catch_unwind(AssertUnwindSafe(|| runtime.block_on(until_stopped))).is_err() {
+            if catch_unwind(AssertUnwindSafe(|| LocalSet::new().block_on(&runtime, until_stopped))).is_err() {
                 shown.died();
                 error!("the compaction thread has panicked, so nothing is compacted any more; restart the broker and report the panic");
             }
@@ -171,7 +172,7 @@ struct Work {
     known: HashMap<TopicIdPartition, Known, RandomState>,
     heads: HeadLimits,
     was_last_internal: bool,
-    pace: Pace,
+    pace: Arc<Pace>,
 }
 
 impl Work {
@@ -280,7 +281,10 @@ impl Work {
         if matches!(health, Health::ReadOnly { .. }) || is_stalled || is_held || known.rests_until > Instant::now() {
             return Ok(None);
         }
-        known.dirt.update(log, || partition.last_stable_offset().min(end_offset), rules, now_ms).await?;
+        let update = known.dirt.update(log, || partition.last_stable_offset().min(end_offset), rules, now_ms);
+        if self.parts.replicas.unless_stalled(log, update).await.transpose()?.is_none() {
+            return Ok(None);
+        }
         let (dirt, size_bytes) = (&known.dirt, log.size_bytes());
         let ratio = dirt.ratio(size_bytes);
         tally.max_ratio = tally.max_ratio.max(ratio);
@@ -326,14 +330,12 @@ impl Work {
             load_factor: config.log_cleaner_io_buffer_load_factor,
             truncations: due.truncations,
         };
-        // The topic may be changed or deleted during the compaction.
-        let go_on = async |bytes| {
-            self.pace.spend(bytes, || (self.parts.config)().log_cleaner_io_max_bytes_per_second).await;
-            // A move and the mender wait for its end.
-            let is_in_the_way = partition.log().is_moving() || partition.gap().is_some();
-            !keeps_more(&partition.config(), &due.config) && !partition.is_gone() && !is_in_the_way
-        };
-        match compact(partition.log(), &order, &self.parts.open_memory, go_on).await {
+
+        // A pass on a disk that hangs is left running. If it were dropped, a move or the mender could begin before the
+        // store has done the replacement that it has queued.
+        let pass = spawn_local(self.pass(due, order));
+        let Some(ended) = self.parts.replicas.unless_stalled(partition.log(), pass).await else { return };
+        match ended.unwrap_or_else(|error| resume_unwind(error.into_panic())) {
             Ok(report) => {
                 let took = begun.elapsed();
                 self.status.compacted(&report, took);
@@ -344,6 +346,22 @@ impl Work {
                 }
             }
             Err(error) => self.failed(partition, &error),
+        }
+    }
+
+    fn pass(&self, due: &Due, order: Order) -> impl Future<Output = Result<Report, CompactionError>> + use<> {
+        let (partition, begun_under) = (Arc::clone(&due.partition), Arc::clone(&due.config));
+        let (pace, config) = (Arc::clone(&self.pace), Arc::clone(&self.parts.config));
+        let open_memory = self.parts.open_memory.clone();
+        async move {
+            // The topic may be changed or deleted during the compaction.
+            let go_on = async |bytes| {
+                pace.spend(bytes, || config().log_cleaner_io_max_bytes_per_second).await;
+                // A move and the mender wait for its end.
+                let is_in_the_way = partition.log().is_moving() || partition.gap().is_some();
+                !keeps_more(&partition.config(), &begun_under) && !partition.is_gone() && !is_in_the_way
+            };
+            compact(partition.log(), &order, &open_memory, go_on).await
         }
     }
 
