@@ -221,7 +221,7 @@ impl Login {
                 }
                 Err(step) => step,
             },
-            State::Scram(pending) => pending.finish(token, now_ms),
+            State::Scram(pending) => pending.finish(token, users, now_ms),
             State::TokenRefused(why) => Step::failed(why),
             State::Over => Step::failed("the client sent a message after its login was over"),
         }

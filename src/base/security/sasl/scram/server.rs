@@ -113,8 +113,8 @@ fn decoy(hash: ScramHash, name: &str, users: &dyn Users) -> ScramCredential {
 
 impl Pending {
     /// Reads the client's second message.
-    pub fn finish(self, message: &[u8], now_ms: i64) -> Step {
-        match self.check(message, now_ms) {
+    pub fn finish(self, message: &[u8], users: &dyn Users, now_ms: i64) -> Step {
+        match self.check(message, users, now_ms) {
             Ok((answer, known)) => {
                 Step::Done { answer, user: known.user, is_token: known.is_token, expires_at_ms: known.expires_at_ms }
             }
@@ -122,7 +122,7 @@ impl Pending {
         }
     }
 
-    fn check(self, message: &[u8], now_ms: i64) -> Result<(Vec<u8>, Known), String> {
+    fn check(self, message: &[u8], users: &dyn Users, now_ms: i64) -> Result<(Vec<u8>, Known), String> {
         let last = client_final(message).ok_or("the second SCRAM message is malformed")?;
         // The whole nonce: with a part of it, an old message could be sent again (CVE-2024-56128).
         // librdkafka before 2.6.1 writes its own part once more in front. That is safe, and Kafka 3.9 takes it too.
@@ -139,10 +139,18 @@ impl Pending {
         let is_proved = last.proof.len() == signature.len()
             && bool::from(self.hash.hash(&client_key).ct_eq(&self.credential.stored_key));
         let answer = self.hash.hmac(&self.credential.server_key, signed.as_bytes());
-        let known = self.user?;
+        let mut known = self.user?;
         if !is_proved {
             return Err(format!("wrong password for {:?}", known.login_name));
         }
+
+        // A client that logs in again can take as long as it likes between its two messages.
+        let name = &known.login_name;
+        let current = if known.is_token { users.token(self.hash, name) } else { users.scram(self.hash, name) };
+        let Some(current) = current.filter(|user| user.credential.stored_key == self.credential.stored_key) else {
+            return Err(format!("the password of {name:?} was changed or deleted during the login"));
+        };
+        known.expires_at_ms = current.expires_at_ms;
         if known.expires_at_ms.is_some_and(|expires_at_ms| expires_at_ms <= now_ms) {
             return Err(format!("the delegation token {:?} has expired", known.login_name));
         }

@@ -36,7 +36,7 @@ fn rfc_users() -> TestUsers {
 fn the_example_of_the_rfc_works_on_both_sides() {
     let (answer, pending) = server::first_with_nonce(ScramHash::Sha256, FIRST, &rfc_users(), SERVER_NONCE).unwrap();
     assert_eq!(text(&answer), SERVER_FIRST);
-    let Step::Done { answer, user, .. } = pending.finish(FINAL.as_bytes(), 0) else { panic!() };
+    let Step::Done { answer, user, .. } = pending.finish(FINAL.as_bytes(), &rfc_users(), 0) else { panic!() };
     assert_eq!((text(&answer), &*user), (SERVER_FINAL, "user"));
 
     let password = crate::security::sasl::Secret("pencil".into());
@@ -48,10 +48,19 @@ fn the_example_of_the_rfc_works_on_both_sides() {
 }
 
 #[test]
+fn a_login_that_has_begun_does_not_outlast_its_password() {
+    for users in [TestUsers::default(), TestUsers::with("user", "another one")] {
+        let (_, pending) = server::first_with_nonce(ScramHash::Sha256, FIRST, &rfc_users(), SERVER_NONCE).unwrap();
+        let step = pending.finish(FINAL.as_bytes(), &users, 0);
+        assert!(matches!(&step, Step::Failed { why, .. } if why.contains("during the login")), "{step:?}");
+    }
+}
+
+#[test]
 fn a_message_of_an_old_login_is_worth_nothing() {
     let finish = |message: &str, nonce: &str| {
         let (_, pending) = server::first_with_nonce(ScramHash::Sha256, FIRST, &rfc_users(), nonce).unwrap();
-        match pending.finish(message.as_bytes(), 0) {
+        match pending.finish(message.as_bytes(), &rfc_users(), 0) {
             Step::Failed { why, .. } => why,
             other => panic!("{other:?}"),
         }
@@ -101,7 +110,7 @@ fn a_delegation_token_logs_its_owner_in_until_it_expires() {
         let password = crate::security::sasl::Secret("hmac".into());
         let (mut client, first) = ScramLogin::start(ScramHash::Sha512, "id", password, is_token);
         let (answer, pending) = server::first(ScramHash::Sha512, &first, &users).unwrap();
-        pending.finish(&client.next(&answer).unwrap().unwrap(), now_ms)
+        pending.finish(&client.next(&answer).unwrap().unwrap(), &users, now_ms)
     };
     let Step::Done { user, is_token, expires_at_ms, .. } = login(true, 99) else { panic!() };
     assert_eq!((&*user, is_token, expires_at_ms), ("alice", true, Some(100)));
@@ -251,7 +260,7 @@ fn messages_of_real_clients_log_in() {
         let list = if message.is_token { &mut users.tokens } else { &mut users.users };
         list.insert((hash, message.user.clone()), user(hash, "alice-secret", b"salt"));
         let (_, pending) = server::first_with_nonce(hash, first.as_bytes(), &users, "SERVER").unwrap();
-        let step = pending.finish(last.as_bytes(), 0);
+        let step = pending.finish(last.as_bytes(), &users, 0);
         assert!(matches!(&step, Step::Done { user, .. } if **user == *message.user), "{client}: {step:?}");
     }
 }
