@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{ApiVersionsRequest, IncrementalAlterConfigsRequest};
@@ -249,13 +250,22 @@ fn a_dynamic_key_that_asks_for_certificates_is_enforced() {
 fn a_revoked_certificate_loses_its_open_connections() {
     let cluster = Cluster::new();
     let node = cluster.start(1);
-    let connect = |serial: u64| {
+    let connect_until = |serial: u64, lasts: Duration| {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(["alice".to_owned()]).unwrap();
         params.serial_number = Some(serial.into());
+        params.not_after = (SystemTime::now() + lasts).into();
         cluster.connect(cluster.tls_ports[0], Some((params.signed_by(&key, &cluster.kept).unwrap(), key)))
     };
-    let [mut revoked, mut revoked_http, mut other] = [7, 7, 8].map(connect);
+    let [mut revoked, mut revoked_http, mut other] =
+        [7, 7, 8].map(|serial| connect_until(serial, Duration::from_hours(1)));
+    // Its expiry ends no connection, and must not hide that it is revoked.
+    let lasts = Duration::from_secs(2);
+    let mut expired = eventually("it gets in before that", || {
+        let mut stream = connect_until(7, lasts);
+        is_answered(&mut stream).then_some(stream)
+    });
+    std::thread::sleep(lasts + Duration::from_secs(1));
     assert!(is_answered(&mut revoked) && is_answered(&mut other) && http_status(&mut revoked_http).is_some());
 
     let long_ago = rcgen::date_time_ymd(2020, 1, 1);
@@ -277,5 +287,6 @@ fn a_revoked_certificate_loses_its_open_connections() {
 
     eventually("Kafka's connection ends", || (!is_answered(&mut revoked)).then_some(()));
     eventually("the HTTP connection ends", || http_status(&mut revoked_http).is_none().then_some(()));
+    eventually("so does that of the expired one", || (!is_answered(&mut expired)).then_some(()));
     assert!(is_answered(&mut other));
 }

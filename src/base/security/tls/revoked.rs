@@ -1,6 +1,5 @@
 //! Tells an open connection that its client's certificate has been revoked.
 
-use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier as _;
 use std::sync::{Arc, OnceLock};
@@ -45,10 +44,10 @@ impl RevocationWatch {
 
     fn is_revoked(&self, own: &CertificateDer<'_>, issuers: &[CertificateDer<'_>]) -> bool {
         let current = self.tls.current.load();
-        let has_lists = matches!(current.inputs.trust(), Ok(Some(trust)) if trust.revocation_lists.is_some());
-        let Some(verifier) = current.verifier.as_ref().filter(|_| has_lists) else { return false };
-
-        let verified = verifier.verify_client_cert(own, issuers, UnixTime::now());
-        matches!(verified, Err(rustls::Error::InvalidCertificate(CertificateError::Revoked)))
+        // A verification names only one fault, and the client can add others to its chain. It passes if the list is of
+        // another CA with the same name.
+        current.verifier.as_ref().is_some_and(|verifier| {
+            verifier.lists_as_revoked(own) && verifier.verify_client_cert(own, issuers, UnixTime::now()).is_err()
+        })
     }
 }

@@ -124,6 +124,10 @@ impl ClientVerifier {
         let algorithms = provider.signature_verification_algorithms;
         Ok(Self { hints: anchors.subjects(), anchors, algorithms, is_mandatory })
     }
+
+    pub fn lists_as_revoked(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.anchors.lists_as_revoked(certificate)
+    }
 }
 
 impl ClientCertVerifier for ClientVerifier {

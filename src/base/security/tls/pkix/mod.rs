@@ -79,6 +79,11 @@ impl Anchors {
         self.certificates.iter().map(|anchor| anchor.encoded_subject.clone().into()).collect()
     }
 
+    /// Whether a revocation list has this certificate, whatever else may be wrong with it or with its chain.
+    pub fn lists_as_revoked(&self, der: &CertificateDer<'_>) -> bool {
+        self.revocations.as_ref().is_some_and(|lists| Facts::read(der).is_ok_and(|own| lists.mention(&own)))
+    }
+
     /// `others` may be in any order, and may have certificates that are of no use.
     pub fn verify(
         &self,
