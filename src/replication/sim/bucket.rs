@@ -52,6 +52,7 @@ struct Content {
     objects: BTreeMap<String, Bytes>,
     /// Keys that got other bytes than they had.
     overwritten: Vec<String>,
+    unreadable: Vec<String>,
 }
 
 pub struct MemoryBucket {
@@ -104,6 +105,11 @@ impl MemoryBucket {
     /// Returns what the object held.
     pub fn remove(&self, key: &str) -> Option<Bytes> {
         self.content.lock().objects.remove(key)
+    }
+
+    /// Each read of this object fails, as on a bad sector of a folder.
+    pub fn make_unreadable(&self, key: &str) {
+        self.content.lock().unreadable.push(key.to_owned());
     }
 
     /// Changes every byte, so that each read meets the damage. A second call undoes it.
@@ -173,6 +179,7 @@ impl Objects for MemoryBucket {
         self.requests.lock().gets += 1;
         let (key, range) = (key.to_owned(), range.start as usize..range.end as usize);
         self.send(move |content| match content.objects.get(&key) {
+            Some(_) if content.unreadable.contains(&key) => Err(BucketError::Unavailable(format!("cannot read {key}"))),
             Some(object) if range.end <= object.len() => Ok(object.slice(range)),
             Some(object) => Err(BucketError::Damaged { key, what: format!("it has only {} bytes", object.len()) }),
             None => Err(BucketError::Missing { key }),

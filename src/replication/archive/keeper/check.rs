@@ -1,6 +1,6 @@
 //! `ottla bucket check`: whether the bucket has every segment that the metadata names. Leaders then repair what it finds.
 
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,6 +16,8 @@ use crate::types::TopicIdPartition;
 
 /// The longest list in a report.
 pub(super) const MAX_SHOWN: usize = 1000;
+/// The bucket answers, but fails to deliver this object. It may be intact, so nothing replaces it.
+const UNREADABLE: &str = "unreadable";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CheckReport {
@@ -27,11 +29,21 @@ pub struct CheckReport {
     pub fault_count: u64,
     /// The first of them.
     pub faults: Vec<Fault>,
+    /// The last of each partition's losses that did not fit into `faults`. Its leader must hear of it all the same.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unlisted: Vec<LostOffset>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LostOffset {
+    pub topic: Arc<str>,
+    pub partition: i32,
+    pub offset: i64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Fault {
-    /// `missing` or `damaged`.
+    /// `missing`, `damaged` or [`UNREADABLE`].
     pub what: String,
     pub key: String,
     pub topic: Arc<str>,
@@ -58,6 +70,28 @@ impl CheckReport {
         self.standing == Standing::Own && self.fault_count == 0
     }
 
+    /// An offset of each object that is to be repaired.
+    pub fn lost_offsets(&self) -> impl Iterator<Item = LostOffset> {
+        let listed = self.faults.iter().filter(|fault| fault.what != UNREADABLE).map(|fault| LostOffset {
+            topic: Arc::clone(&fault.topic),
+            partition: fault.partition,
+            offset: fault.end_offset - 1,
+        });
+        listed.chain(self.unlisted.iter().cloned())
+    }
+
+    fn add_unlisted(&mut self, lost: LostOffset) {
+        self.unlisted.pop_if(|last| last.topic == lost.topic && last.partition == lost.partition);
+        self.unlisted.push(lost);
+    }
+
+    /// For a partition whose segments cannot be listed, because a footer is unreadable.
+    fn add_unreachable(&mut self, image: &MetadataImage, id: TopicIdPartition, error: BucketError) {
+        if let Some(segment) = image.archive(&id).and_then(|archive| Some(archive.chain?.newest.segment)) {
+            self.add(image, &Expected { id, segment, needed_from: 0 }, (0..segment.end_offset, error));
+        }
+    }
+
     /// `image` is the newest one: the segment may have been deleted rightly during the check.
     fn add(&mut self, image: &MetadataImage, Expected { id, segment, .. }: &Expected, (offsets, error): Loss) {
         let (Some(topic), Some(archive)) = (image.topic_name(&id.topic_id), image.archive(id)) else { return };
@@ -67,9 +101,20 @@ impl CheckReport {
         }
         self.fault_count += 1;
         if self.faults.len() == MAX_SHOWN {
+            if error.is_loss() {
+                let (topic, offset) = (Arc::clone(topic), offsets.end - 1);
+                self.add_unlisted(LostOffset { topic, partition: id.partition, offset });
+            }
             return;
         }
+
+        let what = match error {
+            BucketError::Missing { .. } => "missing",
+            _ if error.is_loss() => "damaged",
+            _ => UNREADABLE,
+        };
         let advice = match chain.whole {
+            _ if what == UNREADABLE => "repeat the check. If this error stays, make the object readable. If that is impossible, move it out of the bucket: the leader then uploads again what any replica has".to_owned(),
             Some(_) => "the leader now uploads the partition again; repeat the check in a minute".to_owned(),
             None => format!(
                 "the leader now uploads again what any replica has; repeat the check in a minute. If these offsets are still missing then, start the brokers that are offline, or put the object back. The last way out is to give up all records below offset {} with `ottla delete-records`",
@@ -81,7 +126,7 @@ impl CheckReport {
             false => error.to_string(),
         };
         self.faults.push(Fault {
-            what: if matches!(error, BucketError::Missing { .. }) { "missing" } else { "damaged" }.to_owned(),
+            what: what.to_owned(),
             key: segment.key(*id),
             topic: Arc::clone(topic),
             partition: id.partition,
@@ -102,11 +147,21 @@ impl Keeper {
         for ids in ids.chunks(PARALLEL_REQUESTS) {
             let image = self.cluster.image();
             let bucket = self.bucket.uncached();
-            let expected = try_join_all(ids.iter().map(|id| expected(&bucket, &image, *id))).await?;
-            let expected: Vec<Expected> = expected.into_iter().flatten().collect();
-            for some in expected.chunks(PARALLEL_REQUESTS) {
-                let losses = try_join_all(some.iter().map(|one| loss(&bucket, one, reads_all))).await?;
+            let mut all = Vec::new();
+            for (id, found) in ids.iter().zip(join_all(ids.iter().map(|id| expected(&bucket, &image, *id))).await) {
+                match found {
+                    Ok(expected) => all.extend(expected),
+                    Err(error) => report.add_unreachable(&self.cluster.image(), *id, of_object(&bucket, error).await?),
+                }
+            }
+
+            for some in all.chunks(PARALLEL_REQUESTS) {
+                let losses = join_all(some.iter().map(|one| loss(&bucket, one, reads_all))).await;
                 for (one, loss) in some.iter().zip(losses) {
+                    let loss = match loss {
+                        Ok(loss) => loss,
+                        Err(error) => Some((one.segment.offsets(), of_object(&bucket, error).await?)),
+                    };
                     report.segments += 1;
                     report.bytes += one.segment.object_bytes();
                     if let Some(loss) = loss {
@@ -138,6 +193,11 @@ async fn expected(bucket: &Bucket, image: &MetadataImage, id: TopicIdPartition) 
         Expected { id, segment, needed_from }
     });
     Ok(expected.collect())
+}
+
+/// Fails with the error if the whole bucket is its cause. One object must not hide what the others lack.
+async fn of_object(bucket: &Bucket, error: BucketError) -> Result<BucketError, BucketError> {
+    if bucket.answers().await { Ok(error) } else { Err(error) }
 }
 
 /// A bucket that does not answer is an error, and no loss.

@@ -612,6 +612,34 @@ async fn a_check_names_missing_short_and_damaged_objects() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_check_goes_on_behind_an_unreadable_object_and_does_not_take_it_for_lost() {
+    let (bucket, node, segments) = with_segments(5).await;
+    let keys = keys(&segments);
+    bucket.make_unreadable(&keys[1]);
+    bucket.remove(&keys[3]);
+    assert_eq!(node.faults(false).await, ["unreadable 10..20", "missing 30..40"]);
+    let report = node.keeper.check(false, |_| {}).await.unwrap();
+    assert_eq!(Vec::from_iter(report.lost_offsets().map(|lost| lost.offset)), [39]);
+
+    bucket.make_unreadable(&keys[4]);
+    assert_eq!(node.faults(false).await, ["unreadable 0..50"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_passes_on_a_loss_that_its_list_has_no_room_for() {
+    let (bucket, node, segments) = with_segments(1020).await;
+    // The footers of these lead to the other segments.
+    let is_page = |index: usize| (index + 1).is_multiple_of(256) || index == 1019;
+    for (_, key) in keys(&segments).iter().enumerate().filter(|(index, _)| !is_page(*index)) {
+        bucket.remove(key);
+    }
+
+    let report = node.keeper.check(false, |_| {}).await.unwrap();
+    assert_eq!(report.faults.len(), check::MAX_SHOWN);
+    assert_eq!(report.lost_offsets().last().map(|lost| lost.offset), Some(10_189));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_keeps_the_newer_records_of_a_compacted_log_until_a_claim() {
     let (bucket, node, _) = with_segments(0).await;
     let of_original = node.upload().await.oldest;

@@ -14,10 +14,10 @@ pub fn report_faults(broker: &Broker, json: &[u8]) {
     let Ok(Answer::Checked(report)) = serde_json::from_slice(json) else { return };
 
     let image = broker.cluster.image();
-    for fault in &report.faults {
-        if let Some(topic_id) = image.topic_id(&fault.topic) {
-            let id = TopicIdPartition { topic_id, partition: fault.partition };
-            broker.replicas.archiving().report_lost(id, fault.end_offset - 1);
+    for lost in report.lost_offsets() {
+        if let Some(topic_id) = image.topic_id(&lost.topic) {
+            let id = TopicIdPartition { topic_id, partition: lost.partition };
+            broker.replicas.archiving().report_lost(id, lost.offset);
         }
     }
 }
