@@ -43,7 +43,10 @@ fn add_load(loads: &mut BTreeMap<BrokerId, Load>, brokers: [BrokerId; 2], bytes:
 pub fn next_steps(image: &MetadataImage, facts: &Facts, plan: &Plan, is_settled: bool) -> Vec<Step> {
     let mut loads = BTreeMap::new();
     for step in summary::running(image, facts) {
-        if let Some((to, state)) = step.change.to.zip(image.partition(&step.id).filter(|state| state.has_leader())) {
+        let Some((to, state)) = step.change.to.zip(image.partition(&step.id)) else { continue };
+        // A move from a damaged leader can wait for a person. Meanwhile other partitions must get their lost replicas back.
+        let is_damaged = facts.usage.get(&state.leader).is_some_and(|usage| usage.damaged.contains(&step.id));
+        if state.has_leader() && !is_damaged {
             add_load(&mut loads, [state.leader, to], step.bytes);
         }
     }

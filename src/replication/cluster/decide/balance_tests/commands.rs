@@ -466,6 +466,19 @@ async fn no_replica_is_dropped_that_may_have_what_the_leader_or_the_bucket_lacks
 }
 
 #[test]
+fn copies_that_wait_at_damage_do_not_hold_up_those_of_other_partitions() {
+    let mut model = Model::new(1, 3);
+    model.assign_topic(5, &[1, 2], GB);
+    model.kill_for_good(2);
+    let waiting = model.begin_next();
+    assert_eq!((waiting.len(), model.begin_next().len()), (4, 0));
+
+    let mut facts = model.facts();
+    Arc::make_mut(facts.usage.get_mut(&1).unwrap()).damaged.extend(waiting.iter().map(|step| step.id));
+    assert_eq!(moves::next_steps(&model.image, &facts, &plan(&model.image, &facts), true).len(), 1);
+}
+
+#[test]
 fn without_balancing_only_a_declared_topic_grows_and_only_where_nobody_has_reassigned_it() {
     let mut model = Model::new(1, 1);
     let resource = ConfigResource::all_brokers();
