@@ -209,14 +209,8 @@ impl DeadLetters {
         Ok(wait.done())
     }
 
-    /// Reads records that are copied. `None` if the disk cannot read them, and there is no other copy. Those in the
-    /// bucket or on other replicas are awaited until they come or are deleted.
-    async fn read(
-        &self,
-        source: &Partition,
-        from_offset: i64,
-        opened_bytes: usize,
-    ) -> Result<Option<(Records, Reservation)>, ReplicaError> {
+    /// Reads records that are copied. Those in the bucket or on other replicas are awaited until they come or are deleted.
+    async fn read(&self, source: &Partition, from_offset: i64, opened_bytes: usize) -> Result<Read, ReplicaError> {
         let mut range = ReadRange {
             from_offset,
             end_offset: from_offset,
@@ -242,7 +236,7 @@ impl DeadLetters {
                     // A run that was mended meanwhile may still lack records.
                     let end_offset = read.records.end_offset.min(range.end_offset);
                     if source.checked_end(range.from_offset..end_offset) >= end_offset {
-                        return Ok(Some((read.records, memory)));
+                        return Ok(Read::Records(read.records, memory));
                     }
                 }
                 Cold::Pending(download) => {
@@ -260,7 +254,8 @@ impl DeadLetters {
                     Some(needed) => range.most_bytes = needed,
                     None => {
                         tracing::warn!(topic = %source.topic(), partition = source.id().partition, from_offset, %error, "cannot copy records to a dead letter topic; writing only where they are");
-                        return Ok(None);
+                        let last_offset = failed_offsets(&error).map_or(i64::MAX, |(_, last_offset)| last_offset);
+                        return Ok(Read::Failed { last_offset: last_offset.max(range.from_offset) });
                     }
                 },
             }
@@ -268,12 +263,25 @@ impl DeadLetters {
     }
 }
 
-/// Whether the bucket or another replica may still deliver what a read has failed on.
-fn may_come_back(source: &Partition, error: &LogError) -> bool {
-    let damaged = match error {
+enum Read {
+    Records(Records, Reservation),
+    /// The disk cannot read the records up to this one, and there is no other copy.
+    Failed {
+        last_offset: i64,
+    },
+}
+
+/// The first and the last one, if the error is about certain records.
+fn failed_offsets(error: &LogError) -> Option<(i64, i64)> {
+    match error {
         LogError::DamagedRecords { offset, .. } => Some((*offset, *offset)),
         _ => error.failed_run().map(|run| (run.base_offset, run.last_offset)),
-    };
+    }
+}
+
+/// Whether the bucket or another replica may still deliver what a read has failed on.
+fn may_come_back(source: &Partition, error: &LogError) -> bool {
+    let damaged = failed_offsets(error);
     let is_awaited = damaged.is_some_and(|(first, last)| source.has_other_copy(first) && !source.is_lost(last));
     matches!(error, LogError::Bucket(_) | LogError::Truncating(_)) || source.read_failed(error) || is_awaited
 }
@@ -344,9 +352,18 @@ impl Post<'_> {
             if from_offset > letters.last_offset {
                 break;
             }
-            let Some((records, _memory)) = self.office.read(source, from_offset, opened_bytes).await? else { break };
+            let read = self.office.read(source, from_offset, opened_bytes).await?;
             // After an unclean election, other records can have these offsets.
             source.check_leader(leader_epoch)?;
+            let (records, _memory) = match read {
+                Read::Records(records, memory) => (records, memory),
+                Read::Failed { last_offset } => {
+                    let last_offset = last_offset.min(letters.last_offset);
+                    self.put_each(letters, at, last_offset).await;
+                    at = last_offset + 1;
+                    continue;
+                }
+            };
             match self.put_from(&records, letters, at, opened_bytes).await {
                 Copied::Until(next) if next <= at => break,
                 Copied::Until(next) => at = next,
@@ -547,11 +564,50 @@ mod tests {
 
     async fn broker_with_one_record() -> LoneBroker {
         let broker = LoneBroker::start(|_| {}).await;
+        add_record(&broker).await;
+        broker
+    }
+
+    async fn add_record(broker: &LoneBroker) {
         let records = build(&plain(&[1]));
         let info = BatchInfo::new(0, &BatchView::parse(&records).unwrap().header, None);
         let appended = broker.partition.append(records, &[info], AppendOrigin::Client, Acks::All, -1, None);
         appended.unwrap().1.done().await.unwrap();
-        broker
+    }
+
+    fn post<'a>(office: &'a DeadLetters, id: &'a SharePartitionId) -> Post<'a> {
+        Post {
+            office,
+            origin: Origin { topic: "topic", partition: 0, group_id: "group" },
+            id,
+            route: Route { topic: None, copies: true },
+            max_batch_bytes: 1 << 20,
+            batch: BatchBuilder::default(),
+            descriptions: None,
+            held: Vec::new(),
+            closed: None,
+            postponed_from: None,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn records_behind_a_damaged_one_are_copied() {
+        let quorum = Quorum::start(1).await;
+        let broker = broker_with_one_record().await;
+        add_record(&broker).await;
+        broker.store.break_run(0);
+
+        let office = office(&quorum, &broker);
+        let id = SharePartitionId { group_id: "group".into(), topic_id: broker.partition.id().topic_id, partition: 0 };
+        let mut post = post(&office, &id);
+        let letters = Letters { first_offset: 0, last_offset: 1, deliveries: 1, cause: Cause::Rejected };
+        post.put_copies(&broker.partition, 0, &letters).await.unwrap();
+
+        let batch = post.batch.build().unwrap();
+        let batch = BatchView::parse(&batch).unwrap();
+        let mut reader = RecordReader::new(&batch, OPENED_BYTES).unwrap();
+        let has_value = Vec::from_iter(std::iter::from_fn(|| Some(reader.next()?.unwrap().value.is_some())));
+        assert_eq!(has_value, [false, true]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -565,8 +621,7 @@ mod tests {
         assert!(timeout(PATIENCE / 2, &mut reading).await.is_err(), "it has given up");
 
         broker.store.lack_descriptors(false);
-        let (records, _) = reading.await.unwrap().unwrap();
-        assert_eq!(records.end_offset, 1);
+        assert!(matches!(reading.await, Ok(Read::Records(records, _)) if records.end_offset == 1));
     }
 
     #[tokio::test(start_paused = true)]
@@ -577,18 +632,7 @@ mod tests {
 
         let office = office(&quorum, &broker);
         let id = SharePartitionId { group_id: "group".into(), topic_id: source.id().topic_id, partition: 0 };
-        let mut post = Post {
-            office: &office,
-            origin: Origin { topic: "topic", partition: 0, group_id: "group" },
-            id: &id,
-            route: Route { topic: None, copies: true },
-            max_batch_bytes: 1 << 20,
-            batch: BatchBuilder::default(),
-            descriptions: None,
-            held: Vec::new(),
-            closed: None,
-            postponed_from: None,
-        };
+        let mut post = post(&office, &id);
         let letters = Letters { first_offset: 0, last_offset: 0, deliveries: 1, cause: Cause::Rejected };
         post.put_copies(&source, 0, &letters).await.unwrap();
         assert_eq!(std::mem::take(&mut post.held), [0]);
