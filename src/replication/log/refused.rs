@@ -78,6 +78,9 @@ impl Refused {
         }
         if self.known.len() < MOST {
             self.known.insert(producer_id, Earliest { producer_epoch, sequence, at: Instant::now() });
+        } else {
+            // What is not noted is as unknown as the refusals of an earlier leader.
+            self.begin_to_lead();
         }
     }
 
@@ -115,6 +118,16 @@ mod tests {
         assert!(refused.last_leader_may_have_refused(8), "this one has only now learned of the new leader");
         tokio::time::advance(ARRIVES_WITHIN).await;
         assert!(!refused.last_leader_may_have_refused(9));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_for_which_the_table_has_no_room_is_expected_too() {
+        let mut refused = Refused::default();
+        for producer_id in 0..=MOST as i64 {
+            assert!(!refused.last_leader_may_have_refused(producer_id));
+            refused.note(producer_id, 0, 0);
+        }
+        assert!(refused.last_leader_may_have_refused(MOST as i64));
     }
 
     fn batch(producer_epoch: i16, base_sequence: i32) -> ProducerBatch {
