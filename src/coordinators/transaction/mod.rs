@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::markers::{Answers, Markers, Written, longer};
 use self::restored::Restored;
@@ -50,6 +50,7 @@ pub const TRANSACTION_VERSION: &str = crate::cluster::decide::features::TRANSACT
 
 /// How long a request waits until the last transaction is complete. Clients that are told to ask again pause for up to 100 ms.
 const PATIENCE: Duration = Duration::from_millis(100);
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Coordinates the transactional ids whose partition of `__transaction_state` this broker leads.
 pub struct TransactionCoordinator {
@@ -375,7 +376,8 @@ impl TransactionCoordinator {
                 let of_shard = shard.all().map(|(id, transaction)| (Arc::clone(id), Arc::clone(transaction)));
                 Ok::<_, ResponseError>(of_shard.collect::<Vec<_>>())
             });
-            match listed.await {
+            // A partition that lacks replicas commits nothing, and so answers nothing.
+            match timeout(LIST_TIMEOUT, listed).await.unwrap_or(Err(ResponseError::CoordinatorNotAvailable)) {
                 Ok(listed) => all.extend(listed),
                 // The partition has another leader now.
                 Err(ResponseError::NotCoordinator) => {}

@@ -5,6 +5,7 @@
 
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,6 +25,8 @@ use crate::types::{BrokerId, TopicIdPartition};
 /// How long a silent broker delays the ids that are not in doubt.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// For so long, a survey repeats the searches that did not end at one broker. A search in a long log may always time out.
+const REPEAT_SEARCHES_FOR: Duration = Duration::from_secs(60);
 /// By so much a partition's clock may be behind that of the coordinator.
 const CLOCK_SKEW_MS: i64 = 60_000;
 
@@ -35,6 +38,8 @@ pub struct Survey {
     /// Where the last record of each id is.
     pub(super) offsets: Vec<(Arc<str>, i64)>,
     pub(super) is_ours: Arc<AtomicBool>,
+    /// When a search first did not end, by broker.
+    pub(super) unfinished_since: Mutex<BTreeMap<BrokerId, Instant>>,
 }
 
 /// A partition knows more of a producer than its coordinator has loaded.
@@ -164,7 +169,7 @@ impl TransactionCoordinator {
             }
             for (id, traces) in answers.into_iter().flat_map(|answer| answer.partitions) {
                 let compared = self.compare(&image, &survey, id, &traces, &mut findings).await;
-                let searched = self.search_expired(&image, &open, id, &traces, &mut findings).await;
+                let searched = self.search_expired(&image, &survey, &open, id, &traces, &mut findings).await;
                 if compared.and(searched).is_ok() {
                     unheard.remove(&id);
                 }
@@ -232,10 +237,30 @@ impl TransactionCoordinator {
         self.markers.others.traces(&self.markers.brokers, broker, request).await
     }
 
+    /// Whether the marker is a commit. Nobody searches again after the survey, so one slow read must not hide it. The
+    /// id then waits as for an offline partition.
+    async fn find_marker(
+        &self,
+        survey: &Survey,
+        leader: BrokerId,
+        search: Option<Search>,
+        id: &Arc<str>,
+        doubted: &mut BTreeSet<Arc<str>>,
+    ) -> Result<Option<bool>, NoAnswer> {
+        let found = self.ask_for_traces(leader, TraceRequest { search, ..TraceRequest::default() }).await?;
+        let since = || *survey.unfinished_since.lock().entry(leader).or_insert_with(Instant::now);
+        if found.is_search_unfinished && since().elapsed() < REPEAT_SEARCHES_FOR {
+            doubted.insert(Arc::clone(id));
+            return Err(NoAnswer::Failed);
+        }
+        Ok(found.is_committed)
+    }
+
     /// A partition forgets a producer after `producer.id.expiration.ms`, but its log may still have the marker.
     async fn search_expired(
         &self,
         image: &MetadataImage,
+        survey: &Survey,
         open: &[(Arc<str>, Arc<Transaction>)],
         partition: TopicIdPartition,
         traces: &[Trace],
@@ -251,10 +276,10 @@ impl TransactionCoordinator {
                 continue;
             }
 
-            let request = TraceRequest { search: search(image, loaded, partition), ..TraceRequest::default() };
-            let is_committed = match self.ask_for_traces(state.leader, request).await {
+            let search = search(image, loaded, partition);
+            let is_committed = match self.find_marker(survey, state.leader, search, id, &mut findings.doubted).await {
                 Err(NoAnswer::OlderVersion) => None,
-                found => found?.is_committed,
+                found => found?,
             };
             if is_committed.is_some() {
                 findings.behind.insert(Arc::clone(id), Behind { loaded: Arc::clone(loaded), is_committed });
@@ -274,6 +299,8 @@ impl TransactionCoordinator {
         let Some((topic, state)) = image.topic_by_id(&partition.topic_id).zip(image.partition(&partition)) else {
             return Ok(());
         };
+        // An id that is left out would count as up to date.
+        let mut searched = Ok(());
         for trace in traces {
             let Some((id, loaded)) = survey.loaded.get(&trace.producer_id) else { continue };
             let is_doubted = findings.doubted.contains(id) && image.format_version() >= REWINDS_SINCE;
@@ -286,11 +313,13 @@ impl TransactionCoordinator {
             let behind = findings.behind.entry(Arc::clone(id)).or_insert(new);
             let search = search(image, loaded, partition);
             if behind.is_committed.is_none() && search.is_some() {
-                let found = self.ask_for_traces(state.leader, TraceRequest { search, ..TraceRequest::default() }).await;
-                behind.is_committed = found?.is_committed;
+                match self.find_marker(survey, state.leader, search, id, &mut findings.doubted).await {
+                    Ok(is_committed) => behind.is_committed = is_committed,
+                    Err(error) => searched = Err(error),
+                }
             }
         }
-        Ok(())
+        searched
     }
 }
 

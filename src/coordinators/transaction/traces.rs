@@ -21,9 +21,10 @@ use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::Batches;
 use crate::replica::partition::ReplicaError;
 use crate::replica::{Partition, ReplicaManager};
+use crate::store::StoreError;
 use crate::types::{LeaderEpoch, TopicIdPartition, task};
 
-/// A search that finds nothing within these limits leaves the decision to a person.
+/// A search that finds nothing within these limits, also when it is repeated, leaves the decision to a person.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 const SEARCH_OFFSETS: i64 = 1_000_000;
 const READ_BYTES: usize = 1 << 20;
@@ -50,6 +51,9 @@ pub struct Traces {
     pub(super) partitions: Vec<(TopicIdPartition, Vec<Trace>)>,
     /// What the search has found.
     pub(super) is_committed: Option<bool>,
+    /// Whether it has met a slow or a failed read, or no open log. Then another one may find more.
+    #[serde(default)]
+    pub(super) is_search_unfinished: bool,
     /// The latest [`PartitionLog::expired_until_ms`] of these partitions.
     #[serde(default)]
     pub(super) expired_until_ms: Option<i64>,
@@ -95,18 +99,19 @@ pub(super) struct Search {
 }
 
 impl Search {
-    fn first_offset(&self, log: &PartitionLog) -> Option<i64> {
-        let Some(seen) = self.seen else { return Some(log.start_offset().max(log.end_offset() - SEARCH_OFFSETS)) };
-        let Some(end) = seen.end else { return Some(0) };
+    fn first_offset(&self, log: &PartitionLog) -> Result<Option<i64>, LogError> {
+        let Some(seen) = self.seen else { return Ok(Some(log.start_offset().max(log.end_offset() - SEARCH_OFFSETS))) };
+        let Some(end) = seen.end else { return Ok(Some(0)) };
 
         // In a log that has lost the marker before, the next one may be its replacement.
-        let has_marker_before = log.epoch_at(end.offset.saturating_sub(1)).ok()? == Some(end.leader_epoch);
-        has_marker_before.then_some(end.offset)
+        let has_marker_before = log.epoch_at(end.offset.saturating_sub(1))? == Some(end.leader_epoch);
+        Ok(has_marker_before.then_some(end.offset))
     }
 
-    async fn run(&self, log: &PartitionLog) -> Option<bool> {
+    /// Fails with an error that may pass.
+    async fn run(&self, log: &PartitionLog) -> Result<Option<bool>, LogError> {
         let end_offset = log.end_offset();
-        let mut from_offset = self.first_offset(log)?;
+        let Some(mut from_offset) = self.first_offset(log)? else { return Ok(None) };
         let mut has_records = false;
         loop {
             let range = ReadRange {
@@ -116,13 +121,19 @@ impl Search {
                 at_least_one: true,
                 most_bytes: MOST_READ_BYTES,
             };
-            let records = log.read_once(&range).await.ok().filter(|records| !records.pieces.is_empty())?;
+            let records = match log.read_once(&range).await {
+                Ok(records) if !records.pieces.is_empty() => records,
+                Err(error @ LogError::Store(StoreError::Io { .. } | StoreError::UnreadableRun { .. })) => {
+                    return Err(error);
+                }
+                _ => return Ok(None),
+            };
             for batch in records.pieces.iter().flat_map(|piece| Batches::new(piece)) {
-                let batch = batch.ok()?;
+                let Ok(batch) = batch else { return Ok(None) };
                 let header = &batch.header;
                 let may_skip_transaction = self.seen.is_some() && header.base_offset > from_offset;
                 if may_skip_transaction {
-                    return None;
+                    return Ok(None);
                 }
 
                 from_offset = header.last_offset() + 1;
@@ -132,11 +143,11 @@ impl Search {
                 if !header.attributes.is_control() {
                     // The marker is lost. The next one ends a later transaction.
                     if has_records && header.producer_epoch > self.producer_epoch {
-                        return None;
+                        return Ok(None);
                     }
                     has_records |= header.producer_epoch == self.producer_epoch;
                 } else if has_records || self.seen.is_some() {
-                    return EndMarker::parse(&batch).filter(|_| has_records).map(|marker| marker.committed);
+                    return Ok(EndMarker::parse(&batch).filter(|_| has_records).map(|marker| marker.committed));
                 }
             }
             tokio::task::yield_now().await;
@@ -160,7 +171,7 @@ impl TraceRequest {
             Some((*id, traces))
         };
         let partitions = self.partitions.iter().filter_map(of_partition).collect();
-        Traces { partitions, is_committed: None, expired_until_ms }
+        Traces { partitions, expired_until_ms, ..Traces::default() }
     }
 }
 
@@ -260,17 +271,20 @@ impl Markers {
     /// # Errors
     /// The broker stops.
     pub async fn traces(&self, request: TraceRequest) -> Result<Traces, ApiError> {
-        let mut is_committed = None;
-        if let Some(search) = request.search
-            && let Some(partition) = self.replicas.partition(search.partition.topic_id, search.partition.partition)
-        {
-            is_committed = timeout(SEARCH_TIMEOUT, search.run(partition.log())).await.ok().flatten();
+        let (mut is_committed, mut is_search_unfinished) = (None, false);
+        if let Some(search) = request.search {
+            let partition = self.replicas.partition(search.partition.topic_id, search.partition.partition);
+            let run = async { search.run(partition?.log()).await.ok() };
+            match timeout(SEARCH_TIMEOUT, run).await {
+                Ok(Some(found)) => is_committed = found,
+                Ok(None) | Err(_) => is_search_unfinished = true,
+            }
         }
 
         let replicas = Arc::clone(&self.replicas);
         let traces = task::spawn_blocking(move || request.read(&replicas)).await;
         let traces = traces.map_err(|_| ApiError::bare(ResponseError::BrokerNotAvailable))?;
-        Ok(Traces { is_committed, ..traces })
+        Ok(Traces { is_committed, is_search_unfinished, ..traces })
     }
 }
 

@@ -50,7 +50,8 @@ impl TransactionShard {
             let transaction = rotated.map_or_else(|| Arc::clone(stored), Arc::new);
             loaded.insert(transaction.producer.id, (id, transaction));
         }
-        (self.around.survey)(Survey { partition: self.partition, loaded, offsets, is_ours: Arc::clone(&self.is_ours) });
+        let (is_ours, unfinished_since) = (Arc::clone(&self.is_ours), Default::default());
+        (self.around.survey)(Survey { partition: self.partition, loaded, offsets, is_ours, unfinished_since });
     }
 
     /// A record is doubted by its offset, so each later one must carry that doubt to the next load.

@@ -44,6 +44,8 @@ enum Then {
     LeavesNoReceipts,
     /// It vanishes. Brokers 1 and 2 restart before any survey, and broker 3 comes back after the timeout.
     OutlastsRestarts,
+    /// It vanishes. At first, broker 2 cannot read its records.
+    MeetsFailingReads,
     Restarts,
     GoesOn,
 }
@@ -210,7 +212,13 @@ async fn go_back(world: &mut World, writer: &mut Writer, case: Case) {
     for id in BROKERS {
         world.start(id).await;
     }
+    let disks = world.machines.lock()[&2].disks();
+    disks.iter().for_each(|disk| disk.lack_descriptors(matches!(case.then, Then::MeetsFailingReads)));
     start_ending_hanging(&writer.nodes);
+    if matches!(case.then, Then::MeetsFailingReads) {
+        sleep(Duration::from_secs(30)).await;
+        disks.iter().for_each(|disk| disk.lack_descriptors(false));
+    }
 }
 
 fn start_ending_hanging(nodes: &Arc<Nodes>) {
@@ -287,8 +295,8 @@ async fn play(case: Case) -> bool {
     };
     let last = case.last_moment() / NEXT;
     match case.then {
-        Then::Vanishes | Then::Expires | Then::ExpiresWithMarkers | Then::LeavesNoReceipts | Then::OutlastsRestarts => {
-        }
+        Then::Vanishes | Then::Expires | Then::ExpiresWithMarkers | Then::LeavesNoReceipts => {}
+        Then::OutlastsRestarts | Then::MeetsFailingReads => {}
         Then::GoesOn if case.last_moment().is_multiple_of(NEXT) => {
             writer.end(case.commits(last)).await;
         }
@@ -315,6 +323,12 @@ async fn play(case: Case) -> bool {
 fn ends_alone(case: Case) -> Option<bool> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runtime.expect("runtime").block_on(play(case)))).ok()
+}
+
+#[test]
+fn a_search_for_the_marker_of_a_lost_decision_outlasts_failed_reads() {
+    let (moments, then) = ([WRITTEN, COMPLETE, WRITTEN], Then::MeetsFailingReads);
+    assert_eq!(ends_alone(Case { layout: APART, moments, version: 2, first_commits: true, then }), Some(true));
 }
 
 #[test]
