@@ -5,6 +5,8 @@
 //! partition. [`records`] and [`consumer::records`] have their formats in the log. [`environment`] is what the
 //! coordinator knows about the cluster.
 
+#[cfg(test)]
+mod adoption_simulation;
 pub mod classic;
 pub mod config;
 pub mod consumer;

@@ -291,6 +291,10 @@ impl Offsets {
         })
     }
 
+    pub fn without_topic_id(&self) -> Vec<OffsetKey> {
+        self.of_gone(|_, topic_id| topic_id.is_nil())
+    }
+
     /// The offsets in partitions that metadata from a backup have forgotten, although they have the topic.
     pub fn of_forgotten_partitions(&self, image: &MetadataImage) -> Vec<(OffsetKey, CommittedOffset)> {
         let mut found = Vec::new();

@@ -448,6 +448,7 @@ impl Shard for GroupShard {
         if rewind.is_some() {
             self.doubt_all_offsets(effects);
         }
+        self.add_topic_ids(effects);
         self.expire_later(effects);
     }
 

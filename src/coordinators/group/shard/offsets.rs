@@ -317,6 +317,30 @@ impl GroupShard {
         }
     }
 
+    /// Offsets from an older Kafka lack the id of their topic. Without it, the next coordinator cannot tell that the
+    /// topic was made again while no coordinator ran.
+    pub(super) fn add_topic_ids(&mut self, effects: &mut GroupEffects) {
+        // The copy would replace a newer offset that is mended later.
+        if self.is_damaged {
+            return;
+        }
+
+        let topics = self.environment.topics();
+        for key in self.offsets.without_topic_id() {
+            let Some(topic_id) = topics.image.topic_id(&key.topic) else { continue };
+            let Some(before) = self.offsets.get(&key.group, &key.topic, key.partition) else { continue };
+            // A later plain commit would win over the offset of an open transaction.
+            if self.offsets.has_pending(&key.group, &key.topic, key.partition) {
+                continue;
+            }
+
+            let value = CommittedOffset { topic_id, ..before.value.clone() };
+            effects.cut();
+            effects.append(offset_record(&key.group, &key.topic, key.partition, &value));
+            effects.follow_up(Followup::Offset(self.offsets.put(key, value)));
+        }
+    }
+
     /// A partition that a restore has taken from the metadata can be added again, and is empty then. Without any offset,
     /// `auto.offset.reset=latest` would skip records too.
     pub(super) fn rewind_forgotten_partitions(&mut self, effects: &mut GroupEffects) {
