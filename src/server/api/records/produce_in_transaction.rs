@@ -29,6 +29,9 @@ pub struct Confirmed {
     /// Each partition whose transaction begins with this request, with the log's permission.
     guards: Vec<Guarded>,
     refused: Option<ResponseError>,
+    /// Those that this broker did not lead yet. They are refused if it leads them by the time of the append, because
+    /// only a leader ends what an earlier transaction has left open.
+    followed: Vec<TopicIdPartition>,
 }
 
 struct Guarded {
@@ -58,6 +61,9 @@ impl Confirmed {
     /// # Errors
     /// What the coordinator has answered.
     pub fn guard(&self, partition: &Arc<Partition>) -> Result<Option<u64>, ResponseError> {
+        if self.followed.contains(&partition.id()) && partition.check_leader(-1).is_ok() {
+            return Err(ResponseError::NotLeaderOrFollower);
+        }
         match (self.guards.iter().find(|one| Arc::ptr_eq(&one.partition, partition)), self.refused) {
             (Some(_), Some(error)) => Err(error),
             (Some(one), None) => Ok(one.guard),
@@ -76,29 +82,35 @@ pub async fn confirm(broker: &Broker, api_version: i16, request: &ProduceRequest
 }
 
 async fn ask(broker: &Broker, api_version: i16, request: &ProduceRequest, id: Arc<str>) -> Confirmed {
-    let (mut guards, mut partitions) = begun(broker, api_version, request);
+    let mut followed = Vec::new();
+    let (mut guards, mut partitions) = begun(broker, api_version, request, &mut followed);
     for _ in 0..MOST_QUESTIONS {
         let Some(producer) = guards.first().map(|one| one.producer) else { break };
         if guards.iter().any(|one| one.producer != producer) {
-            return Confirmed { guards, refused: Some(ResponseError::InvalidProducerIdMapping) };
+            return Confirmed { guards, followed, refused: Some(ResponseError::InvalidProducerIdMapping) };
         }
         let adds = api_version >= ADDING_VERSION;
         if let Err(error) = broker.confirm_transaction(&id, producer, partitions, adds).await {
-            return Confirmed { guards, refused: Some(for_producers(error, api_version)) };
+            return Confirmed { guards, followed, refused: Some(for_producers(error, api_version)) };
         }
         // The end of the transaction before takes the permissions away, because nobody knows which of the two the batches belong to. Then there are new ones.
         let asked: HashSet<Permission> = guards.iter().map(Guarded::permission).collect();
-        (guards, partitions) = begun(broker, api_version, request);
+        (guards, partitions) = begun(broker, api_version, request, &mut followed);
         if are_among(&asked, guards.iter().map(Guarded::permission)) {
-            return Confirmed { guards, refused: None };
+            return Confirmed { guards, followed, refused: None };
         }
     }
     let refused = (!guards.is_empty()).then_some(ResponseError::NotEnoughReplicas);
-    Confirmed { guards, refused }
+    Confirmed { guards, followed, refused }
 }
 
-/// The partitions in which a transaction would begin or may have ended, also by name.
-fn begun(broker: &Broker, api_version: i16, request: &ProduceRequest) -> (Vec<Guarded>, Partitions) {
+/// The partitions in which a transaction would begin or may have ended, also by name. Adds to [`Confirmed::followed`].
+fn begun(
+    broker: &Broker,
+    api_version: i16,
+    request: &ProduceRequest,
+    followed: &mut Vec<TopicIdPartition>,
+) -> (Vec<Guarded>, Partitions) {
     let image = broker.cluster.image();
     let (mut guards, mut partitions) = (Vec::new(), Partitions::new());
     for topic in &request.topics {
@@ -109,6 +121,7 @@ fn begun(broker: &Broker, api_version: i16, request: &ProduceRequest) -> (Vec<Gu
             let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
             // The append says what is wrong with other partitions.
             let Ok(partition) = broker.replicas.hosted(topic_id, wanted.index) else { continue };
+            followed.extend(partition.check_leader(-1).is_err().then(|| partition.id()));
             let (guard, is_unknown) =
                 match partition.log().transaction_guard(producer.id, producer.epoch, header.base_sequence) {
                     Ok(guard) => (guard, false),
