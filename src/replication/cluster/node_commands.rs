@@ -1,14 +1,14 @@
 //! The active controller's answers to `ottla nodes`. On any other node they fail with [`ClusterError::NotLeader`].
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::balancing::bytes_per_s;
+use super::decide::last_copies::DamageReports;
 use super::decide::nodes;
 use super::decide::placement::is_cordoned;
-use super::decide::plan::{Facts, Usage, plan, summary};
+use super::decide::plan::{Facts, plan, summary};
 use super::decide::restarts::{self, QuorumView};
 use super::metadata::balance::NodeMark;
 use super::voter::Voter;
@@ -82,11 +82,10 @@ impl Cluster {
         })
     }
 
-    /// The last reports of the brokers that have damage.
-    pub async fn reported_damage(&self) -> Result<BTreeMap<BrokerId, Arc<Usage>>, ClusterError> {
+    pub async fn reported_damage(&self) -> Result<DamageReports, ClusterError> {
         let voter = self.active_controller()?;
         voter.await_reports().await;
-        Ok(voter.observations.lock().with_damage())
+        Ok(voter.observations.lock().damage_reports(&voter.image()))
     }
 
     pub async fn may_restart(&self, config: &BrokerConfig, id: BrokerId) -> Result<Verdict, ClusterError> {

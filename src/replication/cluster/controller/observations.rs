@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+use crate::cluster::decide::last_copies::DamageReports;
 use crate::cluster::decide::plan::{Facts, Usage};
 use crate::cluster::decide::strays::{self, StrayReport, StrayReports};
 use crate::cluster::metadata::image::MetadataImage;
@@ -106,8 +107,9 @@ impl Observations {
         !self.active.contains(&id) && seen_at.is_some_and(|at| at.elapsed() >= time)
     }
 
-    pub fn with_damage(&self) -> BTreeMap<BrokerId, Arc<Usage>> {
-        self.with_damage.clone()
+    pub fn damage_reports(&self, image: &MetadataImage) -> DamageReports {
+        let silent = self.active.iter().copied().filter(|id| image.can_balance() && !self.reports.contains_key(id));
+        DamageReports { by_broker: self.with_damage.clone(), silent: silent.collect() }
     }
 
     pub fn usage(&self) -> BTreeMap<BrokerId, Arc<Usage>> {

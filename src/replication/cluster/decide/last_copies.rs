@@ -1,6 +1,6 @@
 //! Finds the partitions whose records depend on one broker, before the cluster forgets that broker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::losses::is_counted_on;
@@ -12,6 +12,15 @@ use crate::types::{BrokerId, TopicIdPartition};
 /// A message names no more partitions than these.
 const MOST_NAMED: usize = 5;
 
+/// What the active controller has heard of damage.
+#[derive(Clone, Default)]
+pub struct DamageReports {
+    /// The last reports of the brokers that have some.
+    pub by_broker: BTreeMap<BrokerId, Arc<Usage>>,
+    /// Active brokers that should have reported, and have not.
+    pub silent: BTreeSet<BrokerId>,
+}
+
 /// Says of which partitions no other registered broker is known to have all records. `None` if there are none.
 pub fn held_by(image: &MetadataImage, id: BrokerId) -> Option<String> {
     match name_partitions(image, &|_, state| depends_on(image, state, id)) {
@@ -20,18 +29,15 @@ pub fn held_by(image: &MetadataImage, id: BrokerId) -> Option<String> {
     }
 }
 
-/// Says of which partitions the other complete replicas have all reported damage, or are down and report nothing. The
+/// Says of which partitions the other complete replicas have all reported damage, or report nothing. The
 /// metadata do not show damage: the last member of an ISR stays in it.
-pub fn needed_for_mending(
-    image: &MetadataImage,
-    usage: &BTreeMap<BrokerId, Arc<Usage>>,
-    id: BrokerId,
-) -> Option<String> {
+pub fn needed_for_mending(image: &MetadataImage, reports: &DamageReports, id: BrokerId) -> Option<String> {
     let is_needed = |partition: &TopicIdPartition, state: &PartitionState| {
-        let is_damaged = |other: BrokerId| usage.get(&other).is_some_and(|usage| usage.damaged.contains(partition));
+        let is_damaged =
+            |other: BrokerId| reports.by_broker.get(&other).is_some_and(|usage| usage.damaged.contains(partition));
         let others = || state.replicas.iter().copied().filter(|other| *other != id && image.broker(*other).is_some());
-        let may_be_damaged =
-            |other: BrokerId| is_damaged(other) || (is_counted_on(state, other) && !image.is_active(other));
+        let is_silent = |other: BrokerId| !image.is_active(other) || reports.silent.contains(&other);
+        let may_be_damaged = |other: BrokerId| is_damaged(other) || (is_counted_on(state, other) && is_silent(other));
         let has_intact_copy = || others().any(|other| state.isr.contains(&other) && !may_be_damaged(other));
 
         state.replicas.contains(&id) && others().any(may_be_damaged) && !has_intact_copy()

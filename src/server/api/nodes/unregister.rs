@@ -2,14 +2,12 @@
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{TIMEOUT, code_and_message, within};
-use crate::cluster::decide::plan::Usage;
 use crate::cluster::decide::{brokers, last_copies, strays};
 use crate::cluster::{ApiError, Decision, MetadataImage};
 use crate::protocol::messages::{KEEP_LAST_COPIES_TAG, UnregisterControllerRequest, UnregisterControllerResponse};
@@ -29,9 +27,9 @@ async fn unregister_broker(broker: &Broker, request: UnregisterBrokerRequest) ->
     let id = request.broker_id.0;
     let keeps_last_copies = request.unknown_tagged_fields.contains_key(&KEEP_LAST_COPIES_TAG);
     // Only the active controller has reports, and on any other node the proposal fails too.
-    let usage = broker.cluster.reported_damage().await.unwrap_or_default();
+    let reports = broker.cluster.reported_damage().await.unwrap_or_default();
     // The broker may still run and lead.
-    let proposal = broker.cluster.propose_draining(move |image| decide(image, &usage, id, keeps_last_copies));
+    let proposal = broker.cluster.propose_draining(move |image| decide(image, &reports, id, keeps_last_copies));
     let (code, message) = code_and_message(within(Instant::now() + TIMEOUT, proposal).await.flatten().err());
     UnregisterBrokerResponse::default().with_error_code(code).with_error_message(message)
 }
@@ -39,12 +37,12 @@ async fn unregister_broker(broker: &Broker, request: UnregisterBrokerRequest) ->
 /// Kafka's clients cannot overrule a refusal, so they get Kafka's answer.
 fn decide(
     image: &MetadataImage,
-    usage: &BTreeMap<BrokerId, Arc<Usage>>,
+    reports: &last_copies::DamageReports,
     id: BrokerId,
     keeps_last_copies: bool,
 ) -> Decision<Result<(), ApiError>> {
     let in_replicas = last_copies::held_by(image, id).filter(|_| image.expects_broker(id));
-    let for_mending = last_copies::needed_for_mending(image, usage, id).filter(|_| image.expects_broker(id));
+    let for_mending = last_copies::needed_for_mending(image, reports, id).filter(|_| image.expects_broker(id));
     let advice = match (&in_replicas, &for_mending) {
         (Some(_), _) => " Move them with `ottla reassign-partitions` while it runs, or delete their topics.",
         (None, Some(_)) => " Start the other brokers, and let it run until they have copied these records.",
