@@ -77,15 +77,23 @@ pub(super) async fn run(archiver: &Archiver, partition: &Partition, turns: &Sema
 
     partition.set_lacks_room(false);
     let Ok(leadership) = leadership else { return Ok(()) };
-    if let Some((id, _)) = others.iter().find(|(_, start)| start.is_none_or(|start| start > kept_from)) {
-        let why = format!("broker {id} must first be in sync, and have the records from offset {kept_from} on");
-        return Err(ArchiveError::Waits(why));
-    }
+    check_all_have(&others, kept_from)?;
     verify_disk(partition, kept_from).await?;
+    // That can take hours, in which a follower may have got a new disk.
+    check_all_have(&local_starts(archiver, partition).await?, kept_from)?;
     if log.start_offset() > kept_from || !Arc::ptr_eq(&config, &partition.config()) {
         return Ok(());
     }
     retention::clear(&archiver.cluster, partition, leadership.leader_epoch, kept_from).await
+}
+
+fn check_all_have(local_starts: &[(BrokerId, Option<i64>)], from_offset: i64) -> Result<(), ArchiveError> {
+    match local_starts.iter().find(|(_, start)| start.is_none_or(|start| start > from_offset)) {
+        Some((id, _)) => Err(ArchiveError::Waits(format!(
+            "broker {id} must first be in sync, and have the records from offset {from_offset} on"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Reads the archived records from the disk. Once the archive is given up, the mender cannot use it any more.
