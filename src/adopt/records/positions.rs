@@ -7,12 +7,17 @@ use crate::cluster::MetadataImage;
 use crate::group::records::CommittedOffset;
 use crate::share::records::Loaded;
 use crate::share::state::UNKNOWN;
-use crate::types::TopicIdPartition;
 use crate::types::share_partition::SharePartitionId;
+use crate::types::{LeaderEpoch, TopicIdPartition};
+
+/// No leader can be asked here. So this goes by the listed losses, even if a full list has dropped some.
+fn resumption_after(image: &MetadataImage, id: TopicIdPartition, leader_epoch: LeaderEpoch) -> Option<i64> {
+    image.lowest_resumption(&id, leader_epoch.saturating_add(1)..=LeaderEpoch::MAX)
+}
 
 pub(super) fn correct_offset(image: &MetadataImage, topic: &str, partition: i32, value: &mut CommittedOffset) -> bool {
     let Some(topic_id) = image.topic_id(topic) else { return false };
-    let resumed_at = image.resumption_after(&TopicIdPartition { topic_id, partition }, value.known_epoch());
+    let resumed_at = resumption_after(image, TopicIdPartition { topic_id, partition }, value.known_epoch());
     let Some(offset) = resumed_at.filter(|offset| *offset < value.offset) else { return false };
 
     value.offset = offset;
@@ -26,7 +31,7 @@ pub(super) fn correct_share_state(image: &MetadataImage, id: &SharePartitionId, 
         Loaded::Removed => return false,
     };
     let partition = TopicIdPartition { topic_id: id.topic_id, partition: id.partition };
-    let Some(resumed_at) = image.resumption_after(&partition, leader_epoch) else { return false };
+    let Some(resumed_at) = resumption_after(image, partition, leader_epoch) else { return false };
     if *start_offset <= resumed_at && batches.iter().all(|batch| batch.last_offset < resumed_at) {
         return false;
     }

@@ -342,11 +342,10 @@ async fn diverges(archiver: &Archiver, partition: &Partition, chain: &Chain) -> 
 
     // A wrong "no" would replace the archive's records, and a wrong "yes" those of this log.
     let image = archiver.cluster.image();
-    let missed = image
-        .lost_tails_of(&id)
-        .iter()
-        .filter(|tail| (latest_epoch + 1..=newest.leader_epoch).contains(&tail.leader_epoch));
+    let epochs = latest_epoch + 1..=newest.leader_epoch;
+    let missed = image.lost_tails_of(&id).iter().filter(|tail| epochs.contains(&tail.leader_epoch));
     let shared_end = missed.map(|tail| tail.resumed_at.unwrap_or(0)).min();
+    let shared_end = shared_end.filter(|_| !image.may_have_forgotten_loss(&id, epochs));
     if shared_end.is_some_and(|offset| offset >= chain.end_offset()) || is_vouched_for(archiver, partition) {
         return Ok(false);
     }

@@ -4,12 +4,12 @@
 //! the first leader epoch after it.
 
 use serde::{Deserialize, Serialize};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use super::image::MetadataImage;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
-/// Of each partition. The oldest always stays: for a group that has missed all, it is the one that counts.
+/// Of each partition. The oldest always stays: a group that has missed all asks the leader where the epochs before it end.
 const MOST_LOSSES: usize = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ impl LostTail {
 }
 
 impl MetadataImage {
-    pub(super) fn note_lost_tail(&mut self, id: TopicIdPartition, new: LostTail) {
+    pub(crate) fn note_lost_tail(&mut self, id: TopicIdPartition, new: LostTail) {
         if self.knows_lost_tail(&id, new) {
             return;
         }
@@ -113,28 +113,42 @@ impl MetadataImage {
         self.lost_tails_of(id).last().map(|tail| tail.leader_epoch)
     }
 
+    /// The epochs whose losses a full list may have dropped.
+    pub fn forgotten_loss_epochs(&self, id: &TopicIdPartition) -> Range<LeaderEpoch> {
+        match self.lost_tails_of(id) {
+            tails @ [first, second, ..] if tails.len() >= MOST_LOSSES => first.leader_epoch + 1..second.leader_epoch,
+            _ => 0..0,
+        }
+    }
+
+    /// Whether a loss in these epochs may be missing in the list.
+    pub fn may_have_forgotten_loss(&self, id: &TopicIdPartition, epochs: RangeInclusive<LeaderEpoch>) -> bool {
+        let forgotten = self.forgotten_loss_epochs(id);
+        forgotten.start.max(*epochs.start()) <= (forgotten.end - 1).min(*epochs.end())
+    }
+
     /// The last epoch whose records a position from `leader_epoch` can rely on. `None` if it has missed no loss.
     pub fn last_epoch_before_loss(&self, id: &TopicIdPartition, leader_epoch: LeaderEpoch) -> Option<LeaderEpoch> {
-        let lost_in = self.lost_tail_after(id, leader_epoch)?;
-        // A full list may have dropped losses between its first two.
-        let tails = self.lost_tails_of(id);
-        let may_lack_earlier =
-            tails.len() >= MOST_LOSSES && tails.get(1).is_some_and(|tail| tail.leader_epoch == lost_in);
-        Some(if may_lack_earlier { leader_epoch } else { lost_in - 1 })
+        Some(self.lost_tail_after(id, leader_epoch)? - 1)
     }
 
     /// How far a position from this epoch must go back. `None` if it has missed no loss, or only the leader can tell.
     pub fn resumption_after(&self, id: &TopicIdPartition, leader_epoch: LeaderEpoch) -> Option<i64> {
-        let lost_in = self.lost_tail_after(id, leader_epoch)?;
-        let are_all_listed = self.last_epoch_before_loss(id, leader_epoch) == Some(lost_in - 1);
-        let mut missed = self.lost_tails_of(id).iter().filter(|tail| tail.leader_epoch >= lost_in);
+        let missed_epochs = self.lost_tail_after(id, leader_epoch)?..=LeaderEpoch::MAX;
+        let are_all_listed = !self.may_have_forgotten_loss(id, missed_epochs.clone());
+        let mut missed = self.lost_tails_of(id).iter().filter(|tail| missed_epochs.contains(&tail.leader_epoch));
         let are_all_located = missed.all(|tail| tail.resumed_at.is_some());
 
-        self.lowest_resumption(id, lost_in..=LeaderEpoch::MAX).filter(|_| are_all_listed && are_all_located)
+        self.lowest_resumption(id, missed_epochs).filter(|_| are_all_listed && are_all_located)
     }
 
-    /// The first loss that a position from this epoch does not know of.
+    /// The first loss that a position from this epoch does not know of. If that may be forgotten, the earliest epoch
+    /// that it can have.
     pub fn lost_tail_after(&self, id: &TopicIdPartition, leader_epoch: LeaderEpoch) -> Option<LeaderEpoch> {
+        let next_epoch = leader_epoch.saturating_add(1);
+        if self.forgotten_loss_epochs(id).contains(&next_epoch) {
+            return Some(next_epoch);
+        }
         self.lost_tails_of(id).iter().map(|tail| tail.leader_epoch).find(|lost_in| *lost_in > leader_epoch)
     }
 }
@@ -156,5 +170,17 @@ mod tests {
             image.note_lost_tail(id, LostTail::before(leader_epoch));
         }
         assert_eq!([5, 15, 30].map(|epoch| image.last_epoch_before_loss(&id, epoch)), [Some(9), Some(15), Some(30)]);
+    }
+
+    #[test]
+    fn the_listed_losses_do_not_tell_how_far_a_forgotten_one_has_cut() {
+        let id = TopicIdPartition { topic_id: uuid::Uuid::from_u128(1), partition: 0 };
+        let mut image = MetadataImage::default();
+        for (leader_epoch, offset) in [(10, 100), (20, 10)].into_iter().chain((30..=60).map(|epoch| (epoch, 200))) {
+            image.note_lost_tail(id, LostTail { resumed_at: Some(offset), ..LostTail::before(leader_epoch) });
+        }
+
+        assert_eq!([5, 15, 29].map(|epoch| image.lost_tail_after(&id, epoch)), [Some(10), Some(16), Some(30)]);
+        assert_eq!([5, 15, 29].map(|epoch| image.resumption_after(&id, epoch)), [None, None, Some(200)]);
     }
 }
