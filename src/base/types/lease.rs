@@ -6,6 +6,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 const NEVER: u64 = 0;
+/// A time without a heartbeat that is longer than this is an absence.
+const ABSENCE: Duration = Duration::from_secs(300);
 
 /// Times are in milliseconds since `began`, plus one, so that 0 is free.
 pub struct Lease {
@@ -18,6 +20,7 @@ pub struct Lease {
     doubted_ms: AtomicU64,
     confirmed_ms: AtomicU64,
     doubts: Notify,
+    ended_absences: AtomicU64,
 }
 
 /// Tokio's time stands still while the machine is suspended, and tests can pause it.
@@ -43,6 +46,7 @@ impl Lease {
             doubted_ms: AtomicU64::new(NEVER),
             confirmed_ms: AtomicU64::new(NEVER),
             doubts: Notify::new(),
+            ended_absences: AtomicU64::new(0),
         }
     }
 
@@ -53,6 +57,7 @@ impl Lease {
     /// The quorum's leader has answered a heartbeat that was sent at this time. After a lapse, the broker must have
     /// followed the metadata up to that answer first.
     pub fn renew(&self, sent_at: Instant) {
+        self.ended_absences.store(self.absences(), Ordering::Relaxed);
         let (sent_ms, now) = (self.ms(sent_at), self.ms(Instant::now()));
         self.renewed_ms.store(sent_ms, Ordering::Relaxed);
         // Tokio's time says how long the answer took.
@@ -89,14 +94,25 @@ impl Lease {
 
     /// Whether others may lead by now. Never before the first heartbeat.
     pub fn is_over(&self) -> bool {
+        self.is_older_than(self.length)
+    }
+
+    /// How often this process was paused, suspended or cut off for long, including now. What it has checked under a
+    /// lower number may be days old.
+    pub fn absences(&self) -> u64 {
+        let is_absent = self.is_older_than(ABSENCE.max(self.length));
+        self.ended_absences.load(Ordering::Relaxed) + u64::from(is_absent)
+    }
+
+    fn is_older_than(&self, age: Duration) -> bool {
         let renewed = self.renewed_ms.load(Ordering::Relaxed);
         if renewed == NEVER {
             return false;
         }
-        let length = u64::try_from(self.length.as_millis()).unwrap_or(u64::MAX);
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let awake = (awake_ms().saturating_sub(self.began_awake_ms) + 1)
             .saturating_sub(self.renewed_awake_ms.load(Ordering::Relaxed));
-        self.ms(Instant::now()).saturating_sub(renewed).max(awake) > length
+        self.ms(Instant::now()).saturating_sub(renewed).max(awake) > age_ms
     }
 }
 
@@ -122,6 +138,17 @@ mod tests {
         assert!(lease.is_in_doubt(), "the broker may not know yet that it was fenced");
         lease.confirm(Instant::now());
         assert!(!lease.is_in_doubt());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_long_time_without_a_heartbeat_is_an_absence() {
+        let lease = Lease::new(Duration::from_secs(9));
+        for (pause, absences) in [(2 * ABSENCE, 0), (ABSENCE / 2, 0), (2 * ABSENCE, 1), (Duration::ZERO, 1)] {
+            tokio::time::advance(pause).await;
+            assert_eq!(lease.absences(), absences);
+            lease.renew(Instant::now());
+            assert_eq!(lease.absences(), absences);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -41,6 +42,7 @@ pub fn answer(replicas: &ReplicaManager, question: LocalStarts) -> Result<Starts
 
 pub(super) async fn keep(archiver: &Archiver) {
     loop {
+        let absences = archiver.cluster.lease().absences();
         let answers = join_all(by_leader(archiver).into_iter().map(|(leader, ends)| ask(archiver, leader, ends))).await;
 
         // Equal replicas evict within one check of each other. An earlier use would make all of them download.
@@ -50,6 +52,7 @@ pub(super) async fn keep(archiver: &Archiver) {
                 partition.note_leader_start(start_offset);
             }
         }
+        archiver.replicas.archiving().absences_at_leader_starts.store(absences, Ordering::Release);
     }
 }
 

@@ -30,6 +30,8 @@ pub struct Archiving {
     pub(super) claim_round: AtomicI64,
     /// Whether every leader downloads an object before it evicts. One of 0.2.0 does not.
     pub(super) leaders_verify: AtomicBool,
+    /// [`crate::types::lease::Lease::absences`] when the leaders were last asked for their local starts.
+    pub(crate) absences_at_leader_starts: AtomicU64,
     /// Partitions that may have records to drop from the disk.
     pub(crate) to_evict: Gathered<TopicIdPartition>,
     /// Partitions whose log may lack what their archive has.

@@ -12,7 +12,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 
 use super::leaders::Leaders;
@@ -34,6 +34,8 @@ const PARTITIONS_AT_ONCE: usize = 32;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The partitions of other log directories wait meanwhile.
 pub(super) const READ_WITHIN: Duration = Duration::from_secs(30);
+/// If a verification has waited for longer than this in all, it reads the log again before it ends.
+const LONGEST_WAIT: Duration = Duration::from_hours(1);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Obstacle {
@@ -55,6 +57,23 @@ pub(crate) enum Obstacle {
     Log(#[from] LogError),
     #[error(transparent)]
     Bucket(#[from] BucketError),
+}
+
+/// How far a replica has read its log.
+#[derive(Default)]
+struct Progress {
+    read_end: i64,
+    /// The time of the first read, and [`crate::types::lease::Lease::absences`] then.
+    began: Option<(Instant, u64)>,
+    /// The time of all reads.
+    reading: Duration,
+}
+
+impl Progress {
+    /// Whether the disk has had much more time to fail than the reads took.
+    fn is_outdated(&self, absences: u64) -> bool {
+        self.began.is_some_and(|(at, known)| known != absences || at.elapsed() > self.reading + LONGEST_WAIT)
+    }
 }
 
 struct Verifier {
@@ -102,10 +121,10 @@ impl Verifier {
 
     /// Returns when the reassignment needs nothing more from this replica.
     async fn run(&self, partition: &Partition) {
-        let mut read_end = 0;
+        let mut progress = Progress::default();
         let mut has_warned = false;
         while self.is_needed(partition) {
-            if let Err(why) = self.try_to_complete(partition, &mut read_end).await
+            if let Err(why) = self.try_to_complete(partition, &mut progress).await
                 && !std::mem::replace(&mut has_warned, true)
             {
                 warn!(topic = %partition.topic(), partition = partition.id().partition, %why, "a reassignment waits, because it could remove the last intact copy. To remove a replica anyway, stop its broker and then run `ottla reassign-partitions --additional`");
@@ -114,8 +133,7 @@ impl Verifier {
         }
     }
 
-    /// `read_end`: the log has been read up to there.
-    async fn try_to_complete(&self, partition: &Partition, read_end: &mut i64) -> Result<(), Obstacle> {
+    async fn try_to_complete(&self, partition: &Partition, progress: &mut Progress) -> Result<(), Obstacle> {
         let Replicator { replicas, cluster, leaders, .. } = &*self.replicator;
         let _turn = self.turns.acquire().await;
         let image = cluster.image();
@@ -132,11 +150,14 @@ impl Verifier {
         // A new replica does not know the high watermark yet.
         let log = partition.log();
         let end_offset = if is_new { log.end_offset() } else { partition.high_watermark() };
-        while (*read_end).max(log.start_offset()) < end_offset.min(log.end_offset()) {
+        while progress.read_end.max(log.start_offset()) < end_offset.min(log.end_offset()) {
             if !self.is_needed(partition) {
                 return Ok(());
             }
-            *read_end = self.read_some(partition, *read_end, end_offset.min(log.end_offset())).await?;
+            let began = Instant::now();
+            progress.read_end = self.read_some(partition, progress.read_end, end_offset.min(log.end_offset())).await?;
+            progress.began.get_or_insert((began, cluster.lease().absences()));
+            progress.reading += began.elapsed();
         }
         verify_objects(replicas, &**leaders, &image, partition, log.start_offset()).await?;
         log.flush().await?;
@@ -144,20 +165,21 @@ impl Verifier {
         if is_new {
             // Its first fetch may complete the reassignment.
             self.learn_log_start(&image, partition).await?;
-            self.check_backfilled(&image, partition).await?;
-            // All damage is known now, and keeps this replica out of the ISR until it is mended.
-            partition.note_log_verified();
-            return Ok(());
-        }
-        if !partition.is_mended() {
+        } else if partition.is_mended() {
+            // Otherwise a crash could bring back damage that the other replicas have just mended.
+            let synced = timeout(READ_WITHIN, log.place().store.sync_replacements()).await;
+            synced.map_err(|_| Obstacle::Stalled)?.map_err(LogError::from)?;
+        } else {
             return Err(Obstacle::Damaged);
         }
-
-        // Otherwise a crash could bring back damage that the other replicas have just mended.
-        let synced = timeout(READ_WITHIN, log.place().store.sync_replacements()).await;
-        synced.map_err(|_| Obstacle::Stalled)?.map_err(LogError::from)?;
         self.check_backfilled(&image, partition).await?;
-        if let Err(error) = cluster.shrink(id, partition_epoch).await {
+
+        if progress.is_outdated(cluster.lease().absences()) {
+            *progress = Progress::default();
+        } else if is_new {
+            // All damage is known now, and keeps this replica out of the ISR until it is mended.
+            partition.note_log_verified();
+        } else if let Err(error) = cluster.shrink(id, partition_epoch).await {
             debug!(partition = %id, %error, "the reassignment is not complete yet");
         }
         Ok(())
