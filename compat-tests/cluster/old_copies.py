@@ -10,6 +10,7 @@ import subprocess
 from disks import store
 from losses import RECORDS, create, damage, log_dirs, read, write
 from nodes import CLUSTER_ID, OTTLA, Cluster, Node, eventually, pause, resume, tool
+from overdue_changes import first_partition
 from replication import in_sync
 from wire.connection import Connection
 
@@ -20,6 +21,14 @@ def reassign(node: Node, action: str, replicas: list[int], **more: list[str]) ->
     plan = node.folder / "plan.json"
     plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "records", "partition": 0, "replicas": replicas, **more}]}))
     tool("reassign-partitions", *action.split(), "--reassignment-json-file", plan, node=node)
+
+
+def reassign_to_absent(node: Node, replicas: list[int]) -> None:
+    """The tool refuses brokers that are down."""
+    wanted = [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "Replicas": replicas}]}]
+    with contextlib.closing(Connection(node.bootstrap, "test")) as connection:
+        connection.send("AlterPartitionReassignments", 0, {"TimeoutMs": 60_000, "Topics": wanted})
+        connection.receive("AlterPartitionReassignments", 0, 60)
 
 
 def move(node: Node, replicas: list[int], directory: pathlib.Path) -> None:
@@ -187,11 +196,7 @@ def test_a_cancelled_replica_stays_while_the_only_other_one_is_damaged() -> None
         assert absent.stop() == 0
 
         def begin() -> None:
-            # The tool refuses brokers that are down.
-            wanted = [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "Replicas": [2, 3]}]}]
-            with contextlib.closing(Connection(leader.bootstrap, "test")) as connection:
-                connection.send("AlterPartitionReassignments", 0, {"TimeoutMs": 60_000, "Topics": wanted})
-                connection.receive("AlterPartitionReassignments", 0, 60)
+            reassign_to_absent(leader, [2, 3])
             eventually("one has arrived", lambda: in_sync(leader, "records") == [2])
 
         begin()
@@ -232,6 +237,31 @@ def test_a_former_replica_that_was_away_stays_while_the_leader_is_damaged_and_af
 
         reassign(leader, "--execute", [1, 2])
         eventually("the record is back", lambda: "that a repair had given up" in leader.log)
+        assert read(leader, "records", "before") == RECORDS
+
+
+def test_a_replica_that_has_seen_only_the_beginning_of_its_handover_stays_while_the_leader_is_damaged() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        leader, away, absent = cluster.nodes.values()
+        create(leader, "records", "1:2")
+        write(leader, "records", "before")
+        write(leader, "records", "last")
+        assert absent.stop() == 0
+        reassign_to_absent(leader, [1, 3])
+        eventually("it has seen that", lambda: 3 in first_partition(away)["ReplicaNodes"])
+
+        pause(away)
+        eventually("it is fenced", lambda: in_sync(leader, "records") == [1])
+        reassign(leader, "--execute --additional", [1])
+        eventually("it is removed", lambda: first_partition(leader)["ReplicaNodes"] == [1])
+        assert leader.stop() == 0
+        damage(leader, b"before-17")
+        cluster.restart(leader)
+
+        resume(away)
+        eventually("it stays", lambda: "a former replica on this broker may still have" in away.log, 30)
+        reassign(leader, "--execute", [1, 2])
+        eventually("it is back", lambda: in_sync(leader, "records") == [2])
         assert read(leader, "records", "before") == RECORDS
 
 

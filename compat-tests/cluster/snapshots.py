@@ -16,7 +16,9 @@ from disks import store
 from founding import makes_topic, topics
 from losses import RECORDS, create, log_dirs, lose_power, read, write
 from nodes import OTTLA, Cluster, Node, eventually, pause, resume, run, tool, until
+from old_copies import reassign
 from outcomes import NotRun, require, require_root
+from overdue_changes import first_partition
 from releases import VERSION_0_2, released
 from replication import in_sync, until_in_sync
 
@@ -174,6 +176,64 @@ def test_a_leader_from_a_snapshot_that_nobody_has_noticed_gives_way_to_a_longer_
         cluster.restart(complete)
         until_in_sync(cluster, 3, "records")
         assert (read(quorum, "records", "first"), read(quorum, "records", "second")) == (RECORDS, RECORDS)
+
+
+def test_a_former_replica_stays_if_the_only_one_goes_back_to_a_snapshot() -> None:
+    with Cluster(voters=1, outside=2, settings={"ottla.stray.delete.delay.ms": 0}) as cluster:
+        quorum, restored, former = cluster.nodes.values()
+        # A broker without any other partition keeps all its former replicas.
+        create(quorum, "other", "3")
+        create(quorum, "records", "2:3")
+        write(quorum, "records", "first")
+        with rolled_back(restored):
+            write(quorum, "records", "second")
+            # Its next fetch tells the follower that those are committed.
+            write(quorum, "records", "third")
+            pause(former)
+            eventually("it is fenced", lambda: in_sync(quorum, "records") == [1])
+            reassign(quorum, "--execute", [2])
+            eventually("it is alone", lambda: first_partition(quorum)["ReplicaNodes"] == [2])
+            restored.kill()
+            newest = generation(restored)
+        (log_dirs(restored)[0] / "history" / "generation").write_bytes(newest)
+        cluster.restart(restored)
+        write(quorum, "records", "new", 3 * RECORDS)
+
+        stays = "may have records that its partition has lost"
+        resume(former)
+        eventually("it stays", lambda: stays in former.log, 30)
+        assert former.stop() == 0
+        cluster.restart(former)
+        eventually("it stays after a restart", lambda: former.log.count(stays) == 2, 30)
+
+        reassign(quorum, "--execute", [2, 3])
+        eventually("it is back", lambda: in_sync(quorum, "records") == [2])
+        assert any(b"second-0" in path.read_bytes() for path in log_dirs(former)[0].glob("truncated/*/*.log"))
+
+
+def test_a_follower_saves_what_its_leader_has_lost_also_below_the_log_start() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        quorum, restored, follower = cluster.nodes.values()
+        create(quorum, "records", "2:3")
+        write(quorum, "records", "first")
+        with rolled_back(restored):
+            write(quorum, "records", "second")
+            assert follower.stop() == 0
+            restored.kill()
+            newest = generation(restored)
+        (log_dirs(restored)[0] / "history" / "generation").write_bytes(newest)
+        lose_power(restored)
+        cluster.restart(restored)
+        # Otherwise the partition would wait for it.
+        tool("cluster", "unregister", "--id", 3, "--force", node=quorum)
+        write(quorum, "records", "new", 3 * RECORDS)
+        plan = cluster.folder / "delete.json"
+        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "records", "partition": 0, "offset": 3 * RECORDS}]}))
+        tool("delete-records", "--offset-json-file", plan, node=quorum)
+
+        cluster.restart(follower)
+        eventually("it is in sync", lambda: in_sync(quorum, "records") == [2])
+        assert any(b"second-0" in path.read_bytes() for path in log_dirs(follower)[0].glob("truncated/*/*.committed.log"))
 
 
 def test_a_controller_from_a_disk_snapshot_gets_its_vote_back() -> None:

@@ -12,6 +12,8 @@ use super::metadata_notes::{self, Note, RETRY_AFTER, wait_for_change};
 use crate::api::Broker;
 use crate::cluster::metadata::lost_tails::LostTail;
 use crate::cluster::{ClusterError, MetadataImage};
+use crate::log::LogError;
+use crate::replica::Partition;
 use crate::types::TopicIdPartition;
 use crate::types::blocking::may_block;
 
@@ -75,10 +77,21 @@ async fn report_resumptions(broker: &Broker) {
         seen = image;
 
         if !unlocated.is_empty() {
-            let locate = |(id, tail): &(_, LostTail)| Some((*id, locate(broker, &seen, id, *tail)?));
-            let located: Tails = may_block(|| unlocated.iter().filter_map(locate).collect());
+            let mut located = Tails::new();
+            let mut has_failed = false;
+            may_block(|| {
+                for (id, tail) in &unlocated {
+                    match locate(broker, &seen, id, *tail) {
+                        Ok(found) => located.extend(found.map(|tail| (*id, tail))),
+                        Err(_) => has_failed = true,
+                    }
+                }
+            });
             if let Err(error) = broker.cluster.report_lost_tails(&located).await {
                 debug!(%error, "cannot report where logs went on after a loss");
+                has_failed = true;
+            }
+            if has_failed {
                 sleep(RETRY_AFTER).await;
                 continue;
             }
@@ -87,11 +100,18 @@ async fn report_resumptions(broker: &Broker) {
     }
 }
 
-/// `None` if this broker does not lead the partition, or cannot read its epochs.
-fn locate(broker: &Broker, image: &MetadataImage, id: &TopicIdPartition, tail: LostTail) -> Option<LostTail> {
-    let partition = broker.replicas.partition(id.topic_id, id.partition)?;
-    partition.check_leader(image.partition(id)?.leader_epoch).ok()?;
+/// `None` if this broker does not lead the partition, or its log has no epochs.
+fn locate(
+    broker: &Broker,
+    image: &MetadataImage,
+    id: &TopicIdPartition,
+    tail: LostTail,
+) -> Result<Option<LostTail>, LogError> {
+    let leads = |partition: &Arc<Partition>| {
+        image.partition(id).is_some_and(|state| partition.check_leader(state.leader_epoch).is_ok())
+    };
+    let Some(partition) = broker.replicas.partition(id.topic_id, id.partition).filter(leads) else { return Ok(None) };
 
-    let (_, offset) = partition.epoch_end_for_consumer(image, tail.leader_epoch - 1).ok()??;
-    Some(LostTail { resumed_at: Some(offset), is_at_log_start: offset <= partition.start_offset(), ..tail })
+    let Some((_, offset)) = partition.shared_epoch_end(image, tail.leader_epoch - 1)? else { return Ok(None) };
+    Ok(Some(LostTail { resumed_at: Some(offset), is_at_log_start: offset <= partition.start_offset(), ..tail }))
 }

@@ -39,6 +39,7 @@ use crate::bucket::Bucket;
 use crate::cluster::metadata::archive::Archive;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::image::{MetadataImage, Topic};
+use crate::cluster::metadata::lost_tails::LostTail;
 use crate::cluster::metadata::once_compacted;
 use crate::cluster::metadata::record::{NO_LEADER, PartitionState, ResourceKind};
 use crate::config::{BrokerConfig, TopicConfig};
@@ -417,7 +418,7 @@ impl ReplicaManager {
             archive: image.archive(&id).cloned(),
             archive_notes: ArchiveNotes::of(image, id),
             rewound_in: image.rewound_in(&id),
-            last_lost_tail: image.last_lost_tail(&id),
+            lost_tails: image.lost_tails_of(&id).into(),
             is_registered: self.may_lead(image),
         };
         let mut creating = self.creating.lock();
@@ -701,7 +702,7 @@ struct Wanted {
     metrics: Arc<TopicMetrics>,
     state: PartitionState,
     rewound_in: Option<LeaderEpoch>,
-    last_lost_tail: Option<LeaderEpoch>,
+    lost_tails: Box<[LostTail]>,
     is_registered: bool,
     archive: Option<Arc<Archive>>,
     archive_notes: ArchiveNotes,
@@ -711,7 +712,7 @@ struct Wanted {
 impl Wanted {
     fn apply_state(&self, partition: &Partition) {
         partition.set_rewound_in(self.rewound_in);
-        partition.set_last_lost_tail(self.last_lost_tail);
+        partition.set_lost_tails(&self.lost_tails);
         partition.set_registered(self.is_registered);
         partition.set_leadership(&self.state);
     }

@@ -60,6 +60,7 @@ use super::throttle::{Listed, Throttles};
 use super::waiters::{FetchWaiters, OffsetWait, OffsetWaiters, Subscribers};
 use crate::cluster::PartitionState;
 use crate::cluster::decide::losses::is_counted_on;
+use crate::cluster::metadata::lost_tails::LostTail;
 use crate::config::TopicConfig;
 use crate::log::append::BatchInfo;
 use crate::log::partition_log::AppendRequest;
@@ -312,8 +313,8 @@ pub struct Partition {
     leader_has_holes: AtomicBool,
     /// Committed records of the leader epochs below this one may be lost.
     rewound_in: AtomicI32,
-    /// The same, but a power failure of all replicas counts too.
-    last_lost_tail: AtomicI32,
+    /// All rewinds, and the power failures of all replicas.
+    lost_tails: Mutex<Box<[LostTail]>>,
     /// Whether the ISR speaks of this process. If not, this log may be from a backup.
     is_registered: AtomicBool,
     /// The last leader epoch in which this process has seen that the leader has all records of this log.
@@ -422,7 +423,7 @@ impl Partition {
             is_counted_on: AtomicBool::new(true),
             leader_has_holes: AtomicBool::new(false),
             rewound_in: AtomicI32::new(0),
-            last_lost_tail: AtomicI32::new(0),
+            lost_tails: Mutex::default(),
             is_registered: AtomicBool::new(true),
             matched_epoch: AtomicI32::new(0),
             checkpoint: AtomicI64::new(0),

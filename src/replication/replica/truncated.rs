@@ -64,7 +64,8 @@ pub(super) async fn save<'a>(
 ) -> Result<SavedTail<'a>, LogError> {
     let log = partition.log();
     // Whoever has raised the leader's log start never saw the lost records, and nothing shows where they begin.
-    if cut.min(log.end_offset()) <= leader.log_start_offset && partition.has_missed_rewind() {
+    let has_missed_loss = partition.has_missed_loss_at(cut);
+    if cut.min(log.end_offset()) <= leader.log_start_offset && has_missed_loss {
         cut = log.start_offset();
     }
 
@@ -73,10 +74,12 @@ pub(super) async fn save<'a>(
     let is_copied_anew = partition.may_be_compacted()?
         && leader.location == Location::Diverges { epoch, end_offset: log.start_offset() }
         && log.end_offset() < leader.high_watermark
-        && !partition.has_missed_rewind();
+        && !has_missed_loss;
 
     // A leader that may lack committed records proves nothing about those above this replica's high watermark.
-    let was_committed = cut.max(log.start_offset()) < partition.high_watermark() || partition.was_rewound_after(epoch);
+    let was_committed = cut.max(log.start_offset()) < partition.high_watermark()
+        || partition.was_rewound_after(epoch)
+        || has_missed_loss;
     save_from(partition, cut, was_committed || fills_holes, is_copied_anew && !fills_holes).await
 }
 
@@ -95,17 +98,18 @@ pub(crate) async fn save_unarchived<'a>(
     let log = partition.log();
     let own_epochs = log.epochs()?;
     let start_offset = archived.start.max(log.start_offset());
-    let has_missed_rewind = partition.was_rewound_after(own_epochs.latest().map_or(0, |latest| latest.epoch));
+    let epoch = own_epochs.latest().map_or(0, |latest| latest.epoch);
+    let has_missed_loss = partition.was_rewound_after(epoch) || partition.has_missed_loss();
 
-    let mut cut = if has_missed_rewind && epochs.epoch_at(start_offset).is_none() {
+    let mut cut = if has_missed_loss && epochs.epoch_at(start_offset).is_none() {
         // The footer with the epochs is lost.
         start_offset
     } else {
-        let unseen = own_epochs.first_unseen(epochs, start_offset..archived.end).filter(|_| has_missed_rewind);
+        let unseen = own_epochs.first_unseen(epochs, start_offset..archived.end).filter(|_| has_missed_loss);
         let difference = own_epochs.first_difference(epochs, start_offset..archived.end);
         difference.into_iter().chain(unseen).min().unwrap_or(archived.end)
     };
-    if has_missed_rewind && cut.min(log.end_offset()) <= archived.start {
+    if has_missed_loss && cut.min(log.end_offset()) <= archived.start {
         // The logs may differ below the archive's start, too.
         cut = log.start_offset();
     }
@@ -117,7 +121,7 @@ pub(crate) async fn save_unarchived<'a>(
     if may_be_last_copy {
         cut = cut.min(tail_start);
     }
-    save_from(partition, cut, has_missed_rewind || may_be_last_copy || cut < partition.high_watermark(), false).await
+    save_from(partition, cut, has_missed_loss || may_be_last_copy || cut < partition.high_watermark(), false).await
 }
 
 async fn save_from(

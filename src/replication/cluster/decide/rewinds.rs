@@ -39,11 +39,11 @@ pub enum Rewind {
     Partial,
 }
 
-/// Only transactions and groups need to know of doubts. A rewind also concerns replicas that return with the lost
-/// records (`replica/truncated.rs`).
+/// Transactions and groups need to know of doubts. So do replicas that were away, and return with the lost records
+/// (`replica/truncated.rs`).
 fn are_doubts_noted(image: &MetadataImage) -> bool {
     let is_needed = [TRANSACTION_STATE_TOPIC, GROUP_METADATA_TOPIC].iter().any(|name| image.topic(name).is_some());
-    image.format_version() >= REWINDS_SINCE && is_needed
+    image.format_version() >= REWINDS_SINCE && (is_needed || image.brokers().count() > 1)
 }
 
 fn record(partitions: Vec<TopicIdPartition>) -> Option<Record> {

@@ -12,7 +12,8 @@
 //!
 //! A replica also stays while its partition is offline, and if it has missed an unclean election: no leader has
 //! compared its records with its own. And it stays while this broker's metadata may be old: the partition may have lost its
-//! new replicas since. It also stays if a repair has given up records while this broker was away.
+//! new replicas since. It also stays if a repair has given up records while this broker was away, or if the
+//! leader's log has lost its end since.
 //!
 //! Disks and objects fail while a stray waits. So a handover counts only if the stray can go at once, and checks that
 //! had a long pause are repeated. A lone leader must also answer just before the deletion.
@@ -24,8 +25,11 @@
 //! touched.
 
 mod holes;
+mod lost_ends;
 mod removal;
 mod reports;
+#[cfg(test)]
+mod tests;
 
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -41,6 +45,7 @@ use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
 use crate::bucket::BucketError;
 use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
+use crate::cluster::metadata::lost_tails::LostTail;
 use crate::replica::scrub::{Scrub, Scrubbed};
 use crate::store::{Durability, Health, LocalId, PartitionRow, StateRow, StoreError, Write};
 use crate::types::{BrokerId, TopicIdPartition};
@@ -72,6 +77,8 @@ pub(super) struct Stray {
     is_hole_reported: bool,
     /// What the last complete round of checks has found. `None` before the first.
     has_other_copy: Option<bool>,
+    /// When that round ended.
+    checked_at: Option<Instant>,
     /// What the row [`LAST_COPY`] says.
     is_marked_as_last: Option<bool>,
 }
@@ -89,17 +96,31 @@ struct Checks {
     scrubbed_by: Option<BrokerId>,
     /// Whether the leader's last answer was that its records are damaged, or given up.
     is_leader_damaged: bool,
+    /// Whether the leader's last answer was that its log lacks this one's end.
+    has_lost_end: bool,
     /// When a handover ended, which has checked the replicas that stay.
     handed_over_at: Option<Instant>,
     /// When one of the two ends last moved.
     advanced_at: Option<Instant>,
     /// Whether a part of the checks was made before a long pause.
     has_paused: bool,
+    /// [`crate::types::lease::Lease::absences`] when the checks began. The times above stand still in a suspended machine.
+    absences: u64,
 }
 
 impl Checks {
     fn is_outdated(&self) -> bool {
         self.has_paused || self.advanced_at.is_some_and(|at| at.elapsed() > LONGEST_PAUSE)
+    }
+
+    /// Keeps only the faults that were found.
+    fn begin_anew(&mut self, absences: u64) {
+        let Self { has_last_copy, is_leader_damaged, has_lost_end, .. } = *self;
+        *self = Self { has_last_copy, is_leader_damaged, has_lost_end, absences, ..Self::default() };
+    }
+
+    fn is_handed_over(&self) -> bool {
+        self.handed_over_at.is_some_and(|at| at.elapsed() <= LONGEST_PAUSE)
     }
 
     fn note_advance(&mut self) {
@@ -110,11 +131,10 @@ impl Checks {
     /// The offsets that this leader must still read. The last one is always among them: the metadata learns only
     /// later that a broker or its disk has failed.
     fn unread(&self, leader: BrokerId, row: &PartitionRow) -> Range<i64> {
-        let is_handed_over = self.handed_over_at.is_some_and(|at| at.elapsed() <= LONGEST_PAUSE);
         let scrubbed_end = if self.scrubbed_by == Some(leader) { self.scrubbed_end } else { 0 };
 
         let last_offset = row.log_end_offset.saturating_sub(1);
-        let start_offset = if is_handed_over { last_offset } else { scrubbed_end.min(last_offset) };
+        let start_offset = if self.is_handed_over() { last_offset } else { scrubbed_end.min(last_offset) };
         start_offset.max(row.log_start_offset)..row.log_end_offset
     }
 }
@@ -129,6 +149,7 @@ impl Stray {
             is_reported: false,
             is_hole_reported: false,
             has_other_copy: None,
+            checked_at: None,
             is_marked_as_last: None,
         }
     }
@@ -248,7 +269,10 @@ impl ReplicaManager {
 
     /// Makes a stray of a replica that this process has served. It goes as soon as that is safe, without a delay.
     pub(super) fn suspend(&self, image: &MetadataImage, partition: Arc<Partition>) {
-        let checks = Checks { handed_over_at: partition.is_handed_over().then(Instant::now), ..Checks::default() };
+        // A broker that was away saw the handover begin. It may have been given up since, or have ended long ago.
+        let is_handed_over = partition.is_handed_over() && !self.may_be_behind(image);
+        let absences = self.options.lease.absences();
+        let checks = Checks { handed_over_at: is_handed_over.then(Instant::now), absences, ..Checks::default() };
         partition.suspend();
         let (id, log) = (partition.id(), partition.log());
         let place = log.place();
@@ -291,6 +315,14 @@ impl ReplicaManager {
     /// Whether the bucket and the leader have the stray's records now.
     async fn has_other_copy(&self, image: &MetadataImage, found: &Found) -> bool {
         let id = &found.row.id;
+        let absences = self.options.lease.absences();
+        if self.checks(id).is_some_and(|checks| checks.absences != absences) {
+            self.change_stray(id, |stray| {
+                stray.checks.begin_anew(absences);
+                stray.has_other_copy.take_if(|has_one| *has_one);
+            });
+        }
+
         if !self.finish_checks(image, found).await {
             self.change_checks(id, |checks| checks.handed_over_at = None);
             return false;
@@ -300,7 +332,7 @@ impl ReplicaManager {
         }
 
         // Only now, or a stray that waits for weeks would download its objects again and again.
-        self.change_checks(id, |checks| *checks = Checks::default());
+        self.change_checks(id, |checks| *checks = Checks { absences, ..Checks::default() });
         self.finish_checks(image, found).await
     }
 
@@ -309,7 +341,11 @@ impl ReplicaManager {
             debug!(partition = %found.row.id, %error, "a former replica stays until the bucket answers");
             false
         });
-        is_in_bucket && self.fills_no_hole(image, found).await && self.is_leader_intact(image, found).await
+        is_in_bucket
+            && self.fills_no_hole(image, found).await
+            && self.has_leader_same_end(image, found).await
+            && self.is_leader_intact(image, found).await
+            && self.checks(&found.row.id).is_some_and(|checks| checks.absences == self.options.lease.absences())
     }
 
     /// Whether the partition can do without the stray's records. The next call goes on where this one has stopped.
@@ -398,10 +434,11 @@ impl ReplicaManager {
 
     /// Whether its partition has gone on without committed records that it may have, and the topic does not allow that.
     pub(super) fn has_missed_rewind(&self, image: &MetadataImage, found: &Found) -> bool {
+        let Some(topic) = image.topic_name(&found.row.id.topic_id) else { return false };
         let PartitionRow { id, local_id, log_start_offset, log_end_offset, .. } = found.row;
-        let (Some(rewound_in), Some(topic)) = (image.rewound_in(&id), image.topic_name(&id.topic_id)) else {
-            return false;
-        };
+        let is_within = |tail: &&LostTail| tail.resumed_at.is_some_and(|offset| offset < log_end_offset);
+        let doubted_in = image.lost_tails_of(&id).iter().rfind(is_within).map(|tail| tail.leader_epoch);
+        let Some(lost_in) = image.rewound_in(&id).max(doubted_in) else { return false };
         if log_start_offset == log_end_offset
             || (self.options.resolve_config)(image, topic).unclean_leader_election_enable
         {
@@ -412,7 +449,7 @@ impl ReplicaManager {
         let stored =
             self.options.stores.get(found.store).and_then(|store| rows::matched_epoch(&**store, local_id).ok()?);
         let in_memory = found.suspended.as_ref().map(|partition| partition.matched_epoch());
-        stored.max(in_memory) < Some(rewound_in)
+        stored.max(in_memory) < Some(lost_in)
     }
 
     /// The metadata are from a backup, so they prove nothing. Call it just before [`Self::set_strays_aside`].
@@ -531,9 +568,11 @@ impl ReplicaManager {
 
         self.change_stray(id, |stray| {
             stray.has_other_copy = Some(has_other_copy);
+            stray.checked_at = Some(Instant::now());
             // A check also passes without a new answer, for example if the leader has got a follower.
             stray.checks.has_last_copy &= !has_other_copy;
             stray.checks.is_leader_damaged &= !has_other_copy;
+            stray.checks.has_lost_end &= !has_other_copy;
         });
         has_other_copy
     }
@@ -594,189 +633,5 @@ impl ReplicaManager {
         let mut all = self.found.write();
         let is_unchanged = all.get(&stray.row.id).is_some_and(|found| found.row == stray.row);
         is_unchanged && all.remove(&stray.row.id).is_some()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::tests::{World, created, with_a_record};
-    use super::{Checks, LONGEST_PAUSE, Write, submit_and_wait};
-    use crate::cluster::decide::strays::Doubt;
-    use crate::cluster::metadata::balance::{BalanceChange, NodeMark};
-    use crate::cluster::metadata::format::FEATURE;
-    use crate::cluster::metadata::record::{NO_LEADER, PartitionState, Record};
-    use crate::protocol::nodes::Consent;
-    use crate::store::{LocalId, PartitionRow};
-    use crate::types::TopicIdPartition;
-    use tokio::time::{Instant, advance};
-    use uuid::Uuid;
-
-    const DAY_MS: i64 = 24 * 3600 * 1000;
-
-    /// Starts the broker again on the same stores. Returns how many strays it sets aside, and how many it removes a week later.
-    async fn restart(world: &mut World, now_ms: i64) -> (usize, usize) {
-        world.restart().await;
-        let aside = world.replicas.set_strays_aside(&world.image, now_ms).await.unwrap();
-        let removed = world.replicas.remove_strays(&world.image, now_ms + 7 * DAY_MS, 4 * DAY_MS).await.unwrap();
-        (aside, removed)
-    }
-
-    fn row_with(log_start_offset: i64, log_end_offset: i64) -> PartitionRow {
-        let id = TopicIdPartition { topic_id: Uuid::nil(), partition: 0 };
-        PartitionRow { local_id: LocalId(1), id, log_start_offset, log_end_offset, size_bytes: 0 }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_handover_spares_the_leader_its_reads_only_for_a_while() {
-        let checks = Checks { handed_over_at: Some(Instant::now()), ..Checks::default() };
-        assert_eq!(checks.unread(1, &row_with(10, 100)), 99..100);
-        assert!(checks.unread(1, &row_with(100, 100)).is_empty());
-
-        advance(2 * LONGEST_PAUSE).await;
-        assert_eq!(checks.unread(1, &row_with(10, 100)), 10..100);
-    }
-
-    #[test]
-    fn a_leader_that_has_read_all_is_asked_again_and_another_one_begins_anew() {
-        let checks = Checks { scrubbed_end: 100, scrubbed_by: Some(1), ..Checks::default() };
-        assert_eq!([1, 2].map(|leader| checks.unread(leader, &row_with(10, 100))), [99..100, 10..100]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn checks_may_take_long_but_a_long_pause_outdates_them() {
-        let mut checks = Checks::default();
-        for _ in 0..10 {
-            checks.note_advance();
-            advance(LONGEST_PAUSE / 2).await;
-        }
-        assert!(!checks.is_outdated());
-
-        advance(LONGEST_PAUSE).await;
-        assert!(checks.is_outdated());
-        checks.note_advance();
-        assert!(checks.is_outdated(), "the first part is still old");
-    }
-
-    #[tokio::test]
-    async fn only_partitions_whose_end_the_metadata_has_seen_are_removed() {
-        let mut world = World::new(1);
-        let [deleted, used] = [(); 2].map(|()| Uuid::new_v4());
-        for (id, name) in [(used, "used"), (deleted, "deleted")] {
-            world.follow(&[created(id, name, 1)]).await;
-        }
-        // The broker was killed between the deletion in the metadata and the one in the store.
-        world.miss(&[Record::TopicDeleted { id: deleted }]);
-        assert_eq!(restart(&mut world, 0).await, (1, 1));
-        assert_eq!(world.stored(0).iter().map(|id| id.topic_id).collect::<Vec<_>>(), [used]);
-
-        let old_copy = world.image.clone();
-        for name in ["a", "b", "c"] {
-            world.follow(&[created(Uuid::new_v4(), name, 1)]).await;
-        }
-        world.image = old_copy;
-        for start in 0..5 {
-            assert_eq!(restart(&mut world, start * 30 * DAY_MS).await, (3, 0));
-            assert_eq!(world.stored(0).len(), 4);
-        }
-    }
-
-    #[tokio::test]
-    async fn old_metadata_that_has_grown_past_a_topic_does_not_remove_it() {
-        let mut world = World::new(1);
-        let level = Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 };
-        let deleted = Uuid::new_v4();
-        world.follow(&[level.clone(), created(Uuid::new_v4(), "used", 1), created(deleted, "deleted", 1)]).await;
-        let old_copy = world.image.clone();
-        world.follow(&[created(Uuid::new_v4(), "newer", 1)]).await;
-
-        world.image = old_copy;
-        world.miss(&vec![level; 2000]);
-        world.miss(&[Record::TopicDeleted { id: deleted }]);
-
-        assert_eq!(restart(&mut world, 0).await, (2, 1));
-        assert!(world.stored(0).iter().all(|id| id.topic_id != deleted));
-    }
-
-    #[tokio::test]
-    async fn a_full_disk_ends_the_delay_only_for_deleted_topics() {
-        let mut world = World::new(1);
-        let deleted = Uuid::new_v4();
-        world
-            .follow(&[Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 }, created(deleted, "deleted", 1)])
-            .await;
-        let old_copy = world.image.clone();
-        world.follow(&[created(Uuid::new_v4(), "newer", 1)]).await;
-        world.image = old_copy;
-        world.miss(&[Record::TopicDeleted { id: deleted }]);
-        world.restart().await;
-        assert_eq!(world.replicas.set_strays_aside(&world.image, 0).await, Ok(2));
-
-        for (is_full, removed) in [(false, 0), (true, 1)] {
-            world.stores[0].set_low_space(is_full);
-            assert_eq!(world.replicas.remove_strays(&world.image, 0, DAY_MS).await, Ok(removed));
-        }
-        assert!(world.stored(0).iter().all(|id| id.topic_id != deleted));
-    }
-
-    #[tokio::test]
-    async fn a_leaving_broker_doubts_a_stray_until_it_is_checked_and_not_for_its_delay() {
-        let mut world = World::new(1);
-        let id = with_a_record(&mut world).await.id();
-        let moved = |epoch, leader| {
-            let state = PartitionState::new([2].into_iter().collect(), [2].into_iter().collect()).unwrap();
-            let state = PartitionState { leader, leader_epoch: epoch, partition_epoch: epoch, ..state };
-            Record::PartitionChanged { topic_id: id.topic_id, partition: 0, state }
-        };
-        let leaving = BalanceChange::Mark { id: 1, mark: Some(NodeMark::Leaving(Consent::default())) };
-        let level = Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 };
-        world.miss(&[level, moved(1, NO_LEADER), leaving.into()]);
-        assert_eq!(restart(&mut world, 0).await, (1, 0));
-        assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::NoLeader)]);
-
-        world.follow(&[moved(2, 2)]).await;
-        assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::Unchecked)]);
-        assert_eq!(world.replicas.remove_strays(&world.image, 0, DAY_MS).await, Ok(0));
-        assert_eq!(world.replicas.doubted_strays(&world.image), []);
-    }
-
-    #[tokio::test]
-    async fn only_a_stray_that_was_kept_in_a_restore_may_be_newer_than_the_leader() {
-        for is_running in [false, true] {
-            let mut world = World::new(1);
-            let id = with_a_record(&mut world).await.id();
-            let state = PartitionState::new([2].into_iter().collect(), [2].into_iter().collect()).unwrap();
-            let state = PartitionState { leader_epoch: 1, partition_epoch: 1, ..state };
-            world.miss(&[Record::PartitionChanged { topic_id: id.topic_id, partition: 0, state }]);
-            assert_eq!(restart(&mut world, 0).await, (1, 0), "it is kept, because the broker has no other partition");
-            assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::Unchecked)]);
-
-            if is_running {
-                world.replicas.keep_strays(&[id]);
-            } else {
-                world.restart().await;
-                world.replicas.keep_all_strays();
-                world.replicas.set_strays_aside(&world.image, 0).await.unwrap();
-            }
-            assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::MissedRewind)]);
-
-            // A store writes in order, so the mark is there after this write.
-            let nothing = Write::State { local_id: world.replicas.found.read()[&id].row.local_id, state: Vec::new() };
-            submit_and_wait(&world.replicas.options.stores[0], vec![nothing]).await.unwrap();
-            assert_eq!(restart(&mut world, 0).await, (1, 0));
-            assert_eq!(world.replicas.doubted_strays(&world.image), [(id, Doubt::MissedRewind)]);
-        }
-    }
-
-    #[tokio::test]
-    async fn new_metadata_removes_no_old_records() {
-        let mut world = World::new(1);
-        world.follow(&[created(Uuid::new_v4(), "old", 3)]).await;
-        world.lose_metadata();
-        // The new metadata has a topic for this broker before it starts.
-        world.miss(&[created(Uuid::new_v4(), "new", 1), created(Uuid::new_v4(), "newer", 1)]);
-        assert_eq!(restart(&mut world, 0).await, (3, 0));
-        world.follow(&[created(Uuid::new_v4(), "newest", 1)]).await;
-        assert_eq!(restart(&mut world, 30 * DAY_MS).await, (3, 0), "it does not forget that");
-        assert_eq!(world.stored(0).len(), 6);
     }
 }

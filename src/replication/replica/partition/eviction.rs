@@ -191,11 +191,14 @@ impl Partition {
     fn needs_download(&self, segment: &Segment) -> bool {
         let leadership = self.leadership();
         let is_handed_over = self.handed_over_end().is_some();
-        let is_finalised =
-            self.known_archive().is_some_and(|known| known.archiving.leaders_verify.load(Ordering::Acquire));
+        let may_trust_leader = self.known_archive().is_some_and(|known| {
+            let knows_start =
+                known.archiving.absences_at_leader_starts.load(Ordering::Acquire) == self.lease.absences();
+            knows_start && known.archiving.leaders_verify.load(Ordering::Acquire)
+        });
         let findings = self.archive.evidence.0.lock();
         let leader_verifies = leadership.leader != self.broker_id
-            && is_finalised
+            && may_trust_leader
             && !is_handed_over
             && segment.leader_epoch == leadership.leader_epoch
             && segment.base_offset >= findings.end_at_start.max(findings.leader_start);
@@ -229,6 +232,11 @@ impl Partition {
         };
         if self.log.start_offset() < known.notes.uncopied_end {
             // The garbage collector may be about to delete these objects.
+            return 0;
+        }
+
+        if chain.end_epoch.is_none() && self.has_missed_loss() {
+            // Only its leader can tell whether the archive has this log's records.
             return 0;
         }
 

@@ -383,7 +383,7 @@ impl Partition {
         // Keeps one record before the tail. If a compacted log began at the tail, the next attempt would take it for a
         // log that has missed tombstones, and drop the tail unsaved.
         let deleted_end = leader.log_start_offset.min(cut.min(self.log.end_offset()) - 1);
-        if deleted_end > self.log.undeleted_from() && !self.has_missed_rewind() {
+        if deleted_end > self.log.undeleted_from() && !self.has_missed_loss() {
             drop(self.check_follower(leader_epoch)?);
             self.log.advance_start_offset(deleted_end, Reason::LogStart).await?;
         }

@@ -8,6 +8,7 @@ use tracing::warn;
 
 use super::{Partition, ReplicaError, rows};
 use crate::cluster::MetadataImage;
+use crate::cluster::metadata::lost_tails::LostTail;
 use crate::log::LogError;
 use crate::store::Replacement;
 use crate::types::LeaderEpoch;
@@ -21,9 +22,9 @@ impl Partition {
         self.rewound_in.store(leader_epoch.unwrap_or(0), Ordering::Release);
     }
 
-    /// Takes [`MetadataImage::last_lost_tail`], before the leadership of the same image.
-    pub(in crate::replica) fn set_last_lost_tail(&self, leader_epoch: Option<LeaderEpoch>) {
-        self.last_lost_tail.store(leader_epoch.unwrap_or(0), Ordering::Release);
+    /// Takes [`MetadataImage::lost_tails_of`], before the leadership of the same image.
+    pub(in crate::replica) fn set_lost_tails(&self, tails: &[LostTail]) {
+        *self.lost_tails.lock() = tails.into();
     }
 
     /// Takes whether the image has the registration of this process, before its leadership.
@@ -56,9 +57,21 @@ impl Partition {
         self.high_watermark().min(self.log.lasting_end_offset())
     }
 
-    /// Up to where this log has the records that a consumer has read in this epoch. After a second unclean election, this
-    /// can be the log from before the first one. Only the metadata know where the one in between had left it.
+    /// As [`Self::shared_epoch_end`]. If the metadata have forgotten where the consumer's log had left this one, it reads
+    /// everything again.
     pub fn epoch_end_for_consumer(
+        &self,
+        image: &MetadataImage,
+        requested: LeaderEpoch,
+    ) -> Result<Option<(LeaderEpoch, i64)>, LogError> {
+        let Some((epoch, end_offset)) = self.shared_epoch_end(image, requested)? else { return Ok(None) };
+        let is_unknown = epoch < requested && image.forgotten_loss_epochs(&self.id()).contains(&requested);
+        Ok(Some((epoch, if is_unknown { self.start_offset().min(end_offset) } else { end_offset })))
+    }
+
+    /// Up to where this log has the records that the partition had in this epoch. After a second unclean election, this
+    /// can be the log from before the first one. Only the metadata know where the one in between had left it.
+    pub fn shared_epoch_end(
         &self,
         image: &MetadataImage,
         requested: LeaderEpoch,
@@ -74,8 +87,8 @@ impl Partition {
     /// The leader of this epoch has all records of this log.
     pub(super) fn note_match(&self, leader_epoch: LeaderEpoch) {
         let before = self.matched_epoch.swap(leader_epoch, Ordering::Relaxed);
-        let lost_in = self.last_lost_tail.load(Ordering::Acquire);
-        if before < lost_in && lost_in <= leader_epoch {
+        let has_passed = |last: &LostTail| before < last.leader_epoch && last.leader_epoch <= leader_epoch;
+        if before < leader_epoch && self.lost_tails.lock().last().is_some_and(has_passed) {
             // If this fails, the replica only keeps more than it must.
             let _ = self.log.store_rows(vec![rows::row(rows::MATCHED_EPOCH, Some(leader_epoch.into()))]);
         }
@@ -97,9 +110,27 @@ impl Partition {
         self.was_rewound_after(self.matched_epoch()) && self.was_rewound_after(self.read_matched_epoch().unwrap_or(0))
     }
 
+    /// As [`Self::has_missed_rewind`], but a power failure of the only replica in sync counts too, if the partition has
+    /// gone on below this log's end. That disk may have gone back far, for example to a snapshot.
+    pub(crate) fn has_missed_loss(&self) -> bool {
+        self.has_missed_loss_at(i64::MAX)
+    }
+
+    /// The same for a log that differs from its leader's from `cut` on. If the partition went on above that, the
+    /// records from there on were discarded before.
+    pub(crate) fn has_missed_loss_at(&self, cut: i64) -> bool {
+        let last_offset = cut.min(self.log.end_offset() - 1);
+        let is_within = |tail: &&LostTail| tail.resumed_at.is_some_and(|offset| offset <= last_offset);
+        let lost_in = self.lost_tails.lock().iter().rfind(is_within).map_or(0, |tail| tail.leader_epoch);
+        let is_missed = |matched_epoch: LeaderEpoch| lost_in > matched_epoch.max(0);
+
+        self.has_missed_rewind()
+            || (is_missed(self.matched_epoch()) && is_missed(self.read_matched_epoch().unwrap_or(0)))
+    }
+
     /// Below the archive's start, this log may have other records than those that were deleted. It must save them first.
     pub(crate) fn must_keep_deleted_offsets(&self) -> bool {
-        self.has_missed_rewind() || self.awaits_archive_after_rewind()
+        self.has_missed_loss() || self.awaits_archive_after_rewind()
     }
 
     /// Whether this broker is elected, but the archive may still replace its records.
@@ -160,9 +191,14 @@ impl Partition {
             rows::follows_replica(rows::WHOEVER_LEADS, Some(self.log.start_offset())),
             rows::row(rows::REFILLS, Some(cut)),
         ];
+        let known = rows::read(&*place.store, place.local_id)?;
+        let is_repeated = state.iter().all(|row| known.bytes(&row.key) == row.value.as_deref());
         let change = Replacement { local_id: place.local_id, replaced: Vec::new(), runs: Vec::new(), state };
         let stored = async {
-            place.store.replace(change).await?;
+            // Each replacement needs a flush of its own. On a slow disk, no attempt would end in time.
+            if !is_repeated {
+                place.store.replace(change).await?;
+            }
             place.store.sync_replacements().await
         };
         let Ok(stored) = timeout(STORED_WITHIN, stored).await else {

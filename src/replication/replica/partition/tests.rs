@@ -1,6 +1,7 @@
 use super::*;
 use crate::bucket::cache::Cold;
 use crate::cluster::MetadataImage;
+use crate::cluster::metadata::lost_tails::LostTail;
 use crate::cluster::metadata::record::RarePartitionState;
 use crate::config::Settings;
 use crate::config::broker::BrokerConfig;
@@ -342,6 +343,23 @@ async fn no_reader_gets_records_whose_truncation_is_queued() {
     store.release();
 
     assert!(matches!(read, Cold::Ready(Err(LogError::Truncating(_)))));
+}
+
+#[tokio::test]
+async fn a_consumer_reads_everything_again_if_the_loss_of_its_epoch_is_forgotten() {
+    let (store, partition) = fixture();
+    partition.set_leadership(&led_by(ME, 0, 3, 3));
+    let _written = append(&partition).unwrap();
+    settle(&*store);
+    partition.set_leadership(&led_by(ME, 61, 3, 3));
+
+    let mut image = MetadataImage::default();
+    for (leader_epoch, offset) in [(10, 1), (20, 0)].into_iter().chain((30..=60).map(|epoch| (epoch, 1))) {
+        let tail = LostTail { leader_epoch, resumed_at: Some(offset), is_at_log_start: false };
+        image.note_lost_tail(partition.id(), tail);
+    }
+    let ends = [9, 25, 59].map(|epoch| partition.epoch_end_for_consumer(&image, epoch).unwrap());
+    assert_eq!(ends, [Some((0, 1)), Some((0, 0)), Some((0, 1))]);
 }
 
 #[tokio::test]

@@ -1,11 +1,16 @@
 //! Which strays of this broker may be a last copy. Its removal waits for them (`cluster/decide/strays.rs`).
 
+use std::time::Duration;
+
 use super::{Found, ReplicaManager, Stray, accounts_for, is_offline};
 use crate::cluster::decide::strays::{Doubt, awaits_checks};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::replica::rows::{LAST_COPY, row};
 use crate::store::PartitionRow;
 use crate::types::TopicIdPartition;
+
+/// A removal can wait for days for something else, and meanwhile the other copies can fail.
+pub(super) const RECHECK_AFTER: Duration = Duration::from_hours(6);
 
 impl ReplicaManager {
     /// The strays that may be the last copy of their records. Blocks.
@@ -29,7 +34,9 @@ impl ReplicaManager {
             _ if is_offline(image, &id) => Some(Doubt::NoLeader),
             // No check compares its records with the leader's.
             _ if stray.may_be_newer || self.has_missed_rewind(image, found) => Some(Doubt::MissedRewind),
+            Some(true) if stray.checks.absences != self.options.lease.absences() => Some(Doubt::Unchecked),
             Some(true) => None,
+            _ if stray.checks.has_lost_end => Some(Doubt::MissedRewind),
             _ if stray.checks.has_last_copy => Some(Doubt::LostObject),
             _ if stray.checks.is_leader_damaged => Some(Doubt::DamagedLeader),
             Some(false) => Some(Doubt::Unanswered),
@@ -70,14 +77,19 @@ impl ReplicaManager {
             self.forget_stray_checks();
         }
 
-        let has_found_fault = |stray: Stray| stray.checks.has_last_copy || stray.checks.is_leader_damaged;
+        let has_found_fault =
+            |Stray { checks, .. }| checks.has_last_copy || checks.is_leader_damaged || checks.has_lost_end;
         let is_wanted = |found: &Found| is_awaited || found.stray.is_some_and(has_found_fault);
         for found in self.strays().iter().filter(|found| is_wanted(found) && !is_checked(found)) {
             let can_pass = matches!(
                 self.doubt(image, found),
                 Some(Doubt::Unchecked | Doubt::Unanswered | Doubt::LostObject | Doubt::DamagedLeader)
             );
-            if can_pass && !self.may_get_back(image, &found.row.id) {
+            let is_old = found.stray.is_some_and(|stray| {
+                stray.has_other_copy == Some(true) && stray.checked_at.is_some_and(|at| at.elapsed() > RECHECK_AFTER)
+            });
+            let has_lost_end = found.stray.is_some_and(|stray| stray.checks.has_lost_end);
+            if (can_pass || is_old || has_lost_end) && !self.may_get_back(image, &found.row.id) {
                 self.check(image, found).await;
             }
         }

@@ -51,7 +51,7 @@ impl ReplicaManager {
                 topic = topic_of(image, id),
                 topic_id = %id.topic_id,
                 partition = id.partition,
-                "a former replica on this broker may have records that its partition has lost in an unclean election or a restore, so it stays. Add this broker to the partition with `ottla reassign-partitions`: it then saves them in truncated/. Or give them up with `ottla store strays --remove --topic-id ID --partition N`"
+                "a former replica on this broker may have records that its partition has lost in an unclean election, a restore or a power failure, so it stays. Add this broker to the partition with `ottla reassign-partitions`: it then saves them in truncated/. Or give them up with `ottla store strays --remove --topic-id ID --partition N`"
             );
         }
     }
