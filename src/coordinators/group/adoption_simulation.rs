@@ -3,13 +3,13 @@
 use uuid::Uuid;
 
 use super::records::{CommittedOffset, offset_record};
-use super::simulation::{GROUP, World};
+use super::simulation::{GROUP, World, commit_request};
 use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_topic_that_is_made_again_inherits_no_offset_that_had_no_topic_id() {
     let mut world = World::new(GroupConfig::default()).await;
-    world.commit(5).await.unwrap();
+    world.coordinator.commit_offsets(commit_request(GROUP, "", -1, 5)).await.unwrap();
     let as_kafka = world.coordinator.write_at(world.partition(), |shard, effects| {
         let value = CommittedOffset { topic_id: Uuid::nil(), ..shard.all_offsets().remove(0).1 };
         effects.append(offset_record(GROUP, "topic", 0, &value));
