@@ -197,14 +197,12 @@ fn by_name(image: &MetadataImage, generation: u64, name: &SegmentName, origin: O
         return if may_be_committed { Fate::Uncommitted } else { Fate::Open };
     }
     let Some(chain) = archive.and_then(|archive| archive.chain.as_ref()) else {
-        // If a restored chain expires before its rebuild, the number passes objects that the backup has never known.
-        let may_be_forgotten =
-            generation != FIRST_GENERATION && !was_committed && !is_deleted_on_disable(image, &name.id);
+        // If the chain of a backup or a snapshot expires, the number passes objects that these have never known.
+        let may_be_forgotten = !was_committed && !is_deleted_on_disable(image, &name.id);
         return if may_be_forgotten { Fate::Open } else { Fate::Unneeded(Unneeded::ChainEnded) };
     };
-    // A whole log begins new chains all the time. That frees only the objects of its own history.
-    let is_own = was_committed || (chain.whole.is_none() && origin != Origin::Doubted);
-    if name.number < chain.first_number && is_own {
+    // A new chain frees only the objects of its own history.
+    if name.number < chain.first_number && was_committed {
         return Fate::Unneeded(Unneeded::ChainEnded);
     }
     if *name == chain.newest.segment.name(name.id) { Fate::Needed } else { Fate::Open }
@@ -266,7 +264,10 @@ async fn by_footers(
             let origin = origins(&object.name);
             if place.is_ok_and(|place| segments[place].name(id) == object.name) {
                 judged.needing = vec![id];
-            } else if place == Err(0) && !segments.is_empty() && origin == Origin::Committed {
+            } else if place == Err(0)
+                && segments.first().is_some_and(|first| !first.is_hole())
+                && origin == Origin::Committed
+            {
                 // This is what retention leaves, so it must cost no request. Other objects may reach above the log start.
                 judged.unneeded.push(Garbage { object, reason: Unneeded::BelowLogStart });
             } else {
@@ -310,23 +311,28 @@ async fn judge_orphan(
         return Ok(Fate::Ahead);
     }
 
+    let is_of_ended_chain = archive.chain.is_some_and(|chain| object.name.number < chain.first_number);
     let own_footer = match archive.chain {
         // Compaction changes batches, so only the leader epochs tell whose records a whole log's object has.
         Some(chain) if chain.whole.is_some() => Some(bucket.footer(id, &chain.newest.segment).await?),
         // They also spare each sweep the download of the objects that a claim has kept.
-        Some(chain) if origin == Origin::Doubted && !chain.newest.segment.is_hole() => {
+        Some(chain) if (origin == Origin::Doubted || is_of_ended_chain) && !chain.newest.segment.is_hole() => {
             unless_lost(bucket.footer(id, &chain.newest.segment).await)?
         }
         _ => None,
     };
-    if let Some((footer, own_footer)) = footer.zip(own_footer)
-        && epochs_of(&footer).first_difference(&epochs_of(&own_footer), end_offset - 1..end_offset).is_some()
-    {
-        return Ok(Fate::Unneeded(Unneeded::Foreign));
+    if let Some((footer, own_footer)) = footer.zip(own_footer) {
+        if epochs_of(&footer).first_difference(&epochs_of(&own_footer), end_offset - 1..end_offset).is_some() {
+            return Ok(Fate::Unneeded(Unneeded::Foreign));
+        }
+        // That chain may have been a whole log's, with the values of keys that are deleted by now.
+        if is_of_ended_chain && origin != Origin::Doubted {
+            return Ok(Fate::Unneeded(Unneeded::ChainEnded));
+        }
     }
 
-    if let Some(chain) = archive.chain.filter(|chain| chain.whole.is_some()) {
-        if object.name.number < chain.first_number {
+    if archive.chain.is_some_and(|chain| chain.whole.is_some()) {
+        if is_of_ended_chain {
             let reason = if origin == Origin::Doubted { Unneeded::Foreign } else { Unneeded::ChainEnded };
             return Ok(Fate::Unneeded(reason));
         }

@@ -25,6 +25,8 @@ pub(super) struct Freed {
 pub(super) struct Places {
     /// Each changed archive as it was before.
     pub archives: BTreeMap<TopicIdPartition, Arc<Archive>>,
+    /// Archives as they were when their chain was given up above the log start, unless a whole log has replaced it.
+    pub given_up: Vec<(TopicIdPartition, Arc<Archive>)>,
     pub deleted_topics: BTreeSet<Uuid>,
     /// Partitions whose footers the bucket did not send.
     pub postponed: BTreeSet<TopicIdPartition>,
@@ -45,6 +47,8 @@ impl Freed {
             if former != Some(archive) {
                 self.changes += 1;
                 self.places.archives.entry(*id).or_insert_with(|| former.cloned().unwrap_or_default());
+                let given_up = former.filter(|former| is_given_up(former, archive));
+                self.places.given_up.extend(given_up.map(|former| (*id, Arc::clone(former))));
             }
         }
         old.for_each(|(gone, _)| self.note_deleted(gone.topic_id));
@@ -60,9 +64,17 @@ impl Places {
     /// Takes back what could not be deleted.
     pub fn add_earlier(&mut self, earlier: Self) {
         self.archives.extend(earlier.archives);
+        self.given_up.extend(earlier.given_up);
         self.deleted_topics.extend(earlier.deleted_topics);
         self.postponed.extend(earlier.postponed);
     }
+}
+
+fn is_given_up(before: &Archive, after: &Archive) -> bool {
+    before.chain.is_some_and(|old| {
+        let has_ended = after.chain.is_none_or(|new| new.first_number != old.first_number && new.whole.is_none());
+        has_ended && old.end_offset() > after.start_offset
+    })
 }
 
 /// The offset up to which the former chain is freed. `None` if segments may have come and gone that it does not name.

@@ -4,6 +4,7 @@
 use futures_util::TryStreamExt;
 use metrics::Gauge;
 use std::collections::HashSet;
+use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -59,7 +60,7 @@ impl Keeper {
     async fn delete_round(&self) -> Result<(), KeeperError> {
         let sweep_interval = milliseconds(self.config.load().bucket_sweep_interval_ms);
         let places = std::mem::take(&mut self.term.lock().freed.places);
-        let mut round = Round { keeper: self, batch: Vec::new(), committed: HashSet::new() };
+        let mut round = Round { keeper: self, batch: Vec::new(), committed: HashSet::new(), given_up: HashSet::new() };
         // Also before a sweep, which cannot tell that these objects were committed.
         let deleted = round.delete_freed(&places).await;
         deleted.inspect_err(|_| self.term.lock().freed.places.add_earlier(places))?;
@@ -79,6 +80,8 @@ struct Round<'a> {
     batch: Vec<Object>,
     /// Those of them that an earlier chain has named.
     committed: HashSet<SegmentName>,
+    /// The segments of [`Places::given_up`]. A list does not tell them from objects of another history.
+    given_up: HashSet<SegmentName>,
 }
 
 impl Round<'_> {
@@ -92,6 +95,18 @@ impl Round<'_> {
         for topic_id in &places.deleted_topics {
             self.add_folder(&format!("{SEGMENTS}{topic_id}/")).await?;
         }
+        for (id, archive) in &places.given_up {
+            let Some(chain) = &archive.chain else { continue };
+            match self.keeper.bucket.reachable_segments(*id, &chain.newest, archive.start_offset).await {
+                Ok(segments) => self.given_up.extend(segments.iter().map(|segment| segment.name(*id))),
+                Err(_) => {
+                    let next = &mut self.keeper.term.lock().freed.places;
+                    next.given_up.push((*id, Arc::clone(archive)));
+                    next.postponed.insert(*id);
+                }
+            }
+        }
+
         let mut folders = places.postponed.clone();
         for (id, before) in &places.archives {
             let Some(after) = image.archive(id) else { continue };
@@ -142,8 +157,10 @@ impl Round<'_> {
         let image = keeper.commit_standing(&bases).await?;
         drop(turn);
         let committed = std::mem::take(&mut self.committed);
-        let origins =
-            |name: &SegmentName| if committed.contains(name) { Origin::Committed } else { Origin::noted(&image, name) };
+        let origins = |name: &SegmentName| match committed.contains(name) || self.given_up.contains(name) {
+            true => Origin::Committed,
+            false => Origin::noted(&image, name),
+        };
         let mut judged =
             judge(&keeper.bucket, &image, bases.generation(), std::mem::take(&mut self.batch), &origins).await;
         // A claim may have come meanwhile. It leaves people time to salvage these objects.

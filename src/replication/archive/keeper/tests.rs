@@ -689,6 +689,33 @@ async fn the_end_of_a_restored_chain_frees_no_later_object() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_end_of_a_snapshots_chain_frees_no_object_of_its_original() {
+    let (bucket, node, _) = with_segments(1).await;
+    let of_original = node.upload_block(batch_with(1)).await.newest.segment;
+    node.register().await;
+
+    node.change(of_original.base_offset, ArchiveChange::Trim(None)).await;
+    sleep(2 * SWEEP_INTERVAL).await;
+    assert_eq!(within(&bucket, SEGMENTS), keys(&[of_original]));
+
+    let own = node.upload_block(batch_with(2)).await;
+    node.change(0, ArchiveChange::Commit(Box::new(own))).await;
+    sleep(2 * SWEEP_INTERVAL).await;
+    assert_eq!(within(&bucket, SEGMENTS), keys(&[of_original, own.oldest]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cleared_chain_goes_with_its_newest_segments_although_the_log_start_stays() {
+    let (bucket, node, _) = with_segments(1).await;
+    rest().await;
+    node.add(2).await;
+    sleep(2 * TICK).await;
+    node.change(0, ArchiveChange::Clear).await;
+    rest().await;
+    assert_eq!(within(&bucket, SEGMENTS), keys(&[]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_claim_ends_with_its_command() {
     let bucket = MemoryBucket::default();
     let original = Node::new(&bucket).await;
