@@ -152,6 +152,20 @@ fn a_late_request_does_not_clear_the_archive_of_a_topic_that_stays_in_the_bucket
 }
 
 #[test]
+fn a_repeated_request_does_not_clear_the_chain_that_follows_the_cleared_one() {
+    let image = &mut world(partition(&[1], &[1]));
+    let clear = || ArchiveRequest { change: ArchiveChange::Clear, ..trim(0) };
+    decide(image, commit(0, 0, 0..10)).unwrap();
+    decide(image, clear()).unwrap();
+
+    let resource = ConfigResource::topic(image.topic_name(&TOPIC).unwrap().clone());
+    let enabled = Record::ConfigChanged { resource, key: "remote.storage.enable".into(), value: Some("true".into()) };
+    let fences = fence_clearing(image, &[enabled]);
+    apply(image, &fences, &mut Delta::default()).unwrap();
+    assert_eq!(decide(image, clear()), Err(NotLeaderOrFollower));
+}
+
+#[test]
 fn a_raised_retention_begins_no_epoch_for_a_whole_log() {
     for (whole, fence_count) in [(None, 1), (Some(Whole { written_ms: 0, clean_end: 0 }), 0)] {
         let image = &mut world(partition(&[1], &[1]));

@@ -106,11 +106,11 @@ pub(super) fn fence_clearing(image: &MetadataImage, records: &[Record]) -> Vec<R
         return Vec::new();
     }
 
-    let is_concerned = |id: &TopicIdPartition, chain: &Chain| {
+    let is_concerned = |id: &TopicIdPartition, archive: &Archive| {
         let name = image.topic_name(&id.topic_id);
         staying.iter().any(|(resource, key)| {
             // A whole log has its retention on the disk. A new epoch would make the coordinators load theirs again.
-            let may_count = chain.whole.is_none() || !key.contains("retention");
+            let may_count = archive.tiered().is_some() || !key.contains("retention");
             may_count && (resource.kind == ResourceKind::Broker || name == Some(&resource.name))
         })
     };
@@ -120,7 +120,8 @@ pub(super) fn fence_clearing(image: &MetadataImage, records: &[Record]) -> Vec<R
         state.partition_epoch += 1;
         Some(Record::PartitionChanged { topic_id: id.topic_id, partition: id.partition, state })
     };
-    let archived = image.archives().filter(|(id, archive)| archive.chain.is_some_and(|chain| is_concerned(id, &chain)));
+    // Also without a chain: a request that was sent twice could clear the next one.
+    let archived = image.archives().filter(|(id, archive)| is_concerned(id, archive));
     archived.filter_map(|(id, _)| fence(id)).collect()
 }
 
