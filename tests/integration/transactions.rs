@@ -129,6 +129,15 @@ pub fn committed(client: &mut Client, topic: &str) -> Vec<String> {
 }
 
 #[test]
+fn no_client_adds_an_internal_partition_to_its_transaction() {
+    let broker = Embedded::start(&[]);
+    let mut client = broker.client();
+    let producer = Producer::start(&mut client, false);
+    let refused = kafka_protocol::ResponseError::TopicAuthorizationFailed;
+    assert_eq!(producer.add(&mut client, "__transaction_state"), refused.code());
+}
+
+#[test]
 fn consumers_see_whole_transactions_or_nothing() {
     let broker = Embedded::start(&[]);
     let mut client = broker.client();

@@ -14,6 +14,7 @@ use crate::replica::Partition;
 use crate::transaction::state::{Partitions, Producer};
 use crate::transaction::traces::is_inherited;
 use crate::types::TopicIdPartition;
+use crate::types::topic_name::is_internal;
 
 /// First version with which the broker adds partitions to the transaction. Before, clients do.
 pub(super) const ADDING_VERSION: i16 = 12;
@@ -114,7 +115,8 @@ fn begun(
     let image = broker.cluster.image();
     let (mut guards, mut partitions) = (Vec::new(), Partitions::new());
     for topic in &request.topics {
-        let Some((name, topic_id)) = named(&image, topic) else { continue };
+        // No client adds a coordinator's partition to its transaction. The append refuses a batch without a permission.
+        let Some((name, topic_id)) = named(&image, topic).filter(|(name, _)| !is_internal(name)) else { continue };
         for wanted in &topic.partitions {
             let header = wanted.records.as_ref().and_then(|records| BatchHeader::parse(records).ok());
             let Some(header) = header.filter(|header| header.attributes.is_transactional()) else { continue };

@@ -19,6 +19,7 @@ use crate::api::request::group_strings::copied;
 use crate::cluster::MetadataImage;
 use crate::security::acl::Operation;
 use crate::transaction::state::{EPOCH_PER_TRANSACTION, Partitions, Producer};
+use crate::types::topic_name::is_internal;
 
 /// First version for brokers.
 const BROKERS_VERSION: i16 = 4;
@@ -67,8 +68,9 @@ fn forbidden(
         return Some(each(topics, |_, _| Some(error)));
     }
     let refused = topics.iter().map(|topic| topic.name.as_str());
-    let refused: BTreeSet<&str> =
-        refused.filter(|name| !access.allows(Operation::Write, Resource::Topic(name))).collect();
+    // As in Kafka, no right lets a client get markers into the coordinators' logs this way.
+    let is_refused = |name: &&str| is_internal(name) || !access.allows(Operation::Write, Resource::Topic(name));
+    let refused: BTreeSet<&str> = refused.filter(is_refused).collect();
     let missing = missing(image, &wanted(topics));
     (!refused.is_empty()).then(|| {
         each(topics, |topic, partition| {
