@@ -182,7 +182,8 @@ def test_a_leader_that_is_unregistered_while_it_runs_keeps_all_records() -> None
         writer.write(10)
 
         with lagging(follower, writer, controller):
-            tool("cluster", "unregister", "--id", leader.node_id, node=controller)
+            # The follower may hang before its first report.
+            tool("cluster", "unregister", "--id", leader.node_id, "--force", node=controller)
 
         writer.check(controller)
 

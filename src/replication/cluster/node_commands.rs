@@ -21,6 +21,8 @@ use crate::types::blocking::may_block;
 
 /// How long an answer waits for the first report of a new broker, or to a new controller.
 const REPORT_PATIENCE: Duration = Duration::from_secs(3);
+/// The same for a decision that is refused without the report.
+const DECISION_PATIENCE: Duration = Duration::from_secs(10);
 const REPORT_CHECK: Duration = Duration::from_millis(50);
 
 fn default_min_in_sync(config: &BrokerConfig) -> usize {
@@ -28,8 +30,8 @@ fn default_min_in_sync(config: &BrokerConfig) -> usize {
 }
 
 impl Voter {
-    async fn await_reports(&self) {
-        let deadline = Instant::now() + REPORT_PATIENCE;
+    async fn await_reports(&self, patience: Duration) {
+        let deadline = Instant::now() + patience;
         loop {
             let image = self.image();
             self.observations.lock().note_brokers(&image);
@@ -47,7 +49,7 @@ impl Cluster {
         let voter = self.active_controller()?;
         // A new leader may not have applied the last changes yet. Then a removal would look complete.
         voter.propose(|_| Decision::unchanged(())).await?;
-        voter.await_reports().await;
+        voter.await_reports(REPORT_PATIENCE).await;
 
         let image = voter.image();
         let facts = voter.facts(&image, config);
@@ -82,9 +84,10 @@ impl Cluster {
         })
     }
 
-    pub async fn reported_damage(&self) -> Result<DamageReports, ClusterError> {
+    /// `needs_all`: the caller refuses something without the report of a broker, so this waits longer.
+    pub async fn reported_damage(&self, needs_all: bool) -> Result<DamageReports, ClusterError> {
         let voter = self.active_controller()?;
-        voter.await_reports().await;
+        voter.await_reports(if needs_all { DECISION_PATIENCE } else { REPORT_PATIENCE }).await;
         Ok(voter.observations.lock().damage_reports(&voter.image()))
     }
 
@@ -102,7 +105,7 @@ impl Cluster {
         let voter = self.active_controller()?;
         let has_plan = !matches!(change, NodesChange::Hold { .. } | NodesChange::ReleaseHold { .. });
         if has_plan {
-            voter.await_reports().await;
+            voter.await_reports(REPORT_PATIENCE).await;
         }
 
         let image = voter.image();

@@ -27,7 +27,7 @@ async fn unregister_broker(broker: &Broker, request: UnregisterBrokerRequest) ->
     let id = request.broker_id.0;
     let keeps_last_copies = request.unknown_tagged_fields.contains_key(&KEEP_LAST_COPIES_TAG);
     // Only the active controller has reports, and on any other node the proposal fails too.
-    let reports = broker.cluster.reported_damage().await.unwrap_or_default();
+    let reports = broker.cluster.reported_damage(keeps_last_copies).await.unwrap_or_default();
     // The broker may still run and lead.
     let proposal = broker.cluster.propose_draining(move |image| decide(image, &reports, id, keeps_last_copies));
     let (code, message) = code_and_message(within(Instant::now() + TIMEOUT, proposal).await.flatten().err());
