@@ -89,7 +89,7 @@ def change_quotas(run: Run) -> None:
         run.tool(TOOL, "--alter", *user, "--add-config", rates)
         run.tool(TOOL, "--alter", *both, "--add-config", "controller_mutation_rate=10000000")
         run.tool(TOOL, "--alter", "--client-defaults", "--add-config", "producer_byte_rate=5")
-        run.tool(TOOL, "--alter", *ip, "--add-config", "connection_creation_rate=20000")
+        run.tool(TOOL, "--alter", *ip, "--add-config", "connection_creation_rate=200000")
         run.tool(TOOL, "--describe", *user)
         run.tool(TOOL, "--describe", *both)
         run.tool(TOOL, "--describe", "--entity-type", "clients")
