@@ -121,7 +121,8 @@ def configure(site: Site, settings: str) -> None:
 def test_a_discarded_history_is_noticed_without_a_batch_to_compare(uses_bucket: bool, tmp_path: pathlib.Path) -> None:
     """The leader of the new history has compacted or evicted its records at these offsets."""
     with Site.stored("2.8-three", tmp_path) as site:
-        bucket = {"ottla.bucket.url": f"file://{tmp_path}/bucket"} if uses_bucket else {}
+        # If the old history were uploaded, the new leader would go on after it.
+        bucket = {"ottla.bucket.url": f"file://{tmp_path}/bucket", "ottla.bucket.interval.ms": "3600000"} if uses_bucket else {}
         _, returning_process, emptied_process = start_with_one_controller(site, {"log.retention.check.interval.ms": "200", **bucket})
         _, returning, emptied = site.nodes
         for node in site.nodes:
@@ -131,7 +132,7 @@ def test_a_discarded_history_is_noticed_without_a_batch_to_compare(uses_bucket: 
         returning_process.stop()
 
         shutil.rmtree(emptied.folders[0])
-        emptied.changes |= {"ottla.adopt.zookeeper.dirs": None, "zookeeper.connect": None}
+        emptied.changes |= {"ottla.adopt.zookeeper.dirs": None, "zookeeper.connect": None, "ottla.bucket.interval.ms": None}
         ottla("storage", "format", "-t", site.expected["cluster_id"], "-c", emptied.properties())
         [emptied_process] = start(emptied)
         tool(site, "leader-election", "--election-type", "unclean", "--all-topic-partitions")
