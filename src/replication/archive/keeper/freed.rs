@@ -26,7 +26,8 @@ pub(super) struct Places {
     /// Each changed archive as it was before.
     pub archives: BTreeMap<TopicIdPartition, Arc<Archive>>,
     /// Archives as they were when their chain was given up above the log start, unless a whole log has replaced it.
-    pub given_up: Vec<(TopicIdPartition, Arc<Archive>)>,
+    /// The key has the archive's number, so that a round that fails does not put one back twice.
+    pub given_up: BTreeMap<(TopicIdPartition, u64), Arc<Archive>>,
     pub deleted_topics: BTreeSet<Uuid>,
     /// Partitions whose footers the bucket did not send.
     pub postponed: BTreeSet<TopicIdPartition>,
@@ -48,7 +49,7 @@ impl Freed {
                 self.changes += 1;
                 self.places.archives.entry(*id).or_insert_with(|| former.cloned().unwrap_or_default());
                 let given_up = former.filter(|former| is_given_up(former, archive));
-                self.places.given_up.extend(given_up.map(|former| (*id, Arc::clone(former))));
+                self.places.given_up.extend(given_up.map(|former| ((*id, former.number), Arc::clone(former))));
             }
         }
         old.for_each(|(gone, _)| self.note_deleted(gone.topic_id));

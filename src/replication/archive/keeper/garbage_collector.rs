@@ -95,13 +95,13 @@ impl Round<'_> {
         for topic_id in &places.deleted_topics {
             self.add_folder(&format!("{SEGMENTS}{topic_id}/")).await?;
         }
-        for (id, archive) in &places.given_up {
+        for ((id, number), archive) in &places.given_up {
             let Some(chain) = &archive.chain else { continue };
             match self.keeper.bucket.reachable_segments(*id, &chain.newest, archive.start_offset).await {
                 Ok(segments) => self.given_up.extend(segments.iter().map(|segment| segment.name(*id))),
                 Err(_) => {
                     let next = &mut self.keeper.term.lock().freed.places;
-                    next.given_up.push((*id, Arc::clone(archive)));
+                    next.given_up.insert((*id, *number), Arc::clone(archive));
                     next.postponed.insert(*id);
                 }
             }
