@@ -34,7 +34,7 @@ use crate::cluster::{Cluster, ClusterError};
 use crate::metrics::Registry;
 use crate::replica::manager::SharedConfig;
 use bases::Bases;
-use claim::Claim;
+use claim::Claimed;
 use freed::Freed;
 use garbage_collector::DeleteMetrics;
 use jobs::Jobs;
@@ -85,7 +85,7 @@ struct Term {
     /// Set while the bucket is ours alone, but has refused every base of this term. It may be full.
     refused_since: Option<Instant>,
     /// Set if a person has claimed the bucket. It is not stored, or a snapshot of the disk would inherit the claim.
-    claim: Option<Claim>,
+    claimed: Option<Arc<Claimed>>,
     freed: Freed,
 }
 
@@ -200,7 +200,7 @@ impl Keeper {
             let mut term = self.term.lock();
             (term.deletes_from, term.swept_at) = (None, None);
             term.refused_since = None;
-            term.claim = None;
+            term.claimed = None;
         }
         let outdated = bases.outdated();
         let failure = match self.may_delete() && !outdated.is_empty() {

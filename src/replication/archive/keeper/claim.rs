@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -10,7 +11,7 @@ use super::bases::Bases;
 use super::check::MAX_SHOWN;
 use super::fate::{Amount, Rest, Survey};
 use super::{Keeper, KeeperError};
-use crate::bucket::segment;
+use crate::bucket::segment::{self, SegmentName};
 use crate::cluster::metadata::archive::Archive;
 use crate::cluster::metadata::doubted_numbers::{self, Doubted};
 use crate::cluster::metadata::owner::{OwnerChange, Standing};
@@ -34,6 +35,24 @@ impl Claim {
     /// Before the upgrade is finalised, nothing could note which objects must stay.
     pub fn gives_up(self, image: &MetadataImage) -> bool {
         self == Self::LosesRecords || !image.verifies_drops()
+    }
+}
+
+/// A claim that a person has made in this keeper's term.
+pub(super) struct Claimed {
+    claim: Claim,
+    /// The objects outside the chains that its report has counted.
+    reported: BTreeMap<TopicIdPartition, Doubted>,
+}
+
+impl Claimed {
+    /// A term can last for months. Nobody has agreed to lose an object that becomes foreign later, as in a rebuild.
+    pub fn gives_up(&self, image: &MetadataImage, name: &SegmentName) -> bool {
+        self.has_reported(name) && self.claim.gives_up(image)
+    }
+
+    pub fn has_reported(&self, name: &SegmentName) -> bool {
+        self.reported.get(&name.id).is_some_and(|one| one.has(name.number, name.leader_epoch))
     }
 }
 
@@ -129,7 +148,7 @@ impl Keeper {
         let changes = [OwnerChange::Confirmed { base, is_first: true }, OwnerChange::Found(Standing::Own)];
         let records = Vec::from(changes.map(Record::OwnerChanged));
         self.decide(&owner, |_| Some(Decision { records, reply: () })).await?;
-        self.term.lock().claim = Some(claim);
+        self.term.lock().claimed = Some(Arc::new(Claimed { claim, reported: report.doubted.clone() }));
         warn!(
             generation,
             unneeded_objects = report.rest.unneeded_objects,

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Keeper;
 use super::bases::FIRST_GENERATION;
-use super::claim::Claim;
+use super::claim::{Claim, Claimed};
 use crate::archive::recovery::epochs_of;
 use crate::bucket::inventory::{Object, unless_lost};
 use crate::bucket::segment::{SEGMENTS, Segment, SegmentName};
@@ -107,19 +107,16 @@ pub(super) struct Judged {
 
 impl Judged {
     /// The foreign objects that no claim has reported.
-    pub fn count_unclaimed(&self, image: &MetadataImage) -> usize {
+    pub fn count_unclaimed(&self, image: &MetadataImage, claimed: Option<&Claimed>) -> usize {
+        let is_reported = |name| is_noted(image, name) || claimed.is_some_and(|claimed| claimed.has_reported(name));
         let foreign = self.unneeded.iter().filter(|one| one.reason == Unneeded::Foreign);
-        foreign.filter(|one| !is_noted(image, &one.object.name)).count()
+        foreign.filter(|one| !is_reported(&one.object.name)).count()
     }
 
-    /// Spares the foreign objects, unless this claim gives them up. Returns how many it has spared.
-    pub fn keep_foreign(&mut self, image: &MetadataImage, claim: Option<Claim>) -> usize {
-        if claim.is_some_and(|claim| claim.gives_up(image)) {
-            return 0;
-        }
-
+    /// Spares the foreign objects that are not given up. Returns how many it has spared.
+    pub fn keep_foreign(&mut self, is_given_up: impl Fn(&SegmentName) -> bool) -> usize {
         let before = self.unneeded.len();
-        self.unneeded.retain(|one| one.reason != Unneeded::Foreign);
+        self.unneeded.retain(|one| one.reason != Unneeded::Foreign || is_given_up(&one.object.name));
         before - self.unneeded.len()
     }
 }
@@ -409,7 +406,7 @@ async fn read_batches(bucket: &Bucket, id: TopicIdPartition, segment: &Segment) 
 impl Keeper {
     /// Counts what a sweep would delete: now, or after a claim of this generation.
     pub(super) async fn survey(&self, generation: u64, next_claim: Option<Claim>) -> Result<Survey, BucketError> {
-        let claim = next_claim.or(self.term.lock().claim);
+        let claimed = self.term.lock().claimed.clone();
         let mut survey = Survey::default();
         let mut batch = Vec::new();
         let mut objects = self.bucket.objects().scan(SEGMENTS);
@@ -430,8 +427,12 @@ impl Keeper {
                 let mut judged = judge(&self.bucket, &image, generation, std::mem::take(&mut batch), &origins).await;
                 survey.add_at_risk(&image, &judged);
 
+                let is_given_up = |name: &SegmentName| match next_claim {
+                    Some(claim) => claim.gives_up(&image),
+                    None => claimed.as_ref().is_some_and(|claimed| claimed.gives_up(&image, name)),
+                };
                 let rest = &mut survey.rest;
-                rest.foreign_objects += judged.keep_foreign(&image, claim) as u64;
+                rest.foreign_objects += judged.keep_foreign(is_given_up) as u64;
                 if let Some((_, error)) = judged.unreadable.into_iter().find(|(_, error)| !error.is_loss()) {
                     return Err(error);
                 }

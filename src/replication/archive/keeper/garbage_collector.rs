@@ -164,10 +164,11 @@ impl Round<'_> {
         let mut judged =
             judge(&keeper.bucket, &image, bases.generation(), std::mem::take(&mut self.batch), &origins).await;
         // A claim may have come meanwhile. It leaves people time to salvage these objects.
-        let claim = keeper.term.lock().claim;
-        let objects = judged.count_unclaimed(&image);
-        judged.keep_foreign(&image, claim.filter(|_| keeper.may_delete()));
-        if objects > 0 && claim.is_none() {
+        let claimed = keeper.term.lock().claimed.clone();
+        let objects = judged.count_unclaimed(&image, claimed.as_deref());
+        let due = claimed.filter(|_| keeper.may_delete());
+        judged.keep_foreign(|name| due.as_ref().is_some_and(|claimed| claimed.gives_up(&image, name)));
+        if objects > 0 {
             warn!(
                 objects,
                 "the bucket has records that this cluster has never had, so it may run on a backup or a snapshot of its disks. They stay. If the original is gone for good, `ottla bucket claim` says how to save or delete them"

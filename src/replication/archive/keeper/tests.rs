@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use uuid::Uuid;
 
+use super::claim::Claim;
 use super::*;
 use crate::bucket::Objects;
 use crate::bucket::segment::{Block, Earlier, Footer, Link, SEGMENTS, Segment};

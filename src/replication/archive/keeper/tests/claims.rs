@@ -105,3 +105,18 @@ async fn a_kept_object_goes_when_the_topic_has_deleted_its_offsets() {
     sleep(2 * SWEEP_INTERVAL).await;
     assert_eq!(within(&bucket, SEGMENTS), keys(&own[1..]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_gives_up_no_object_that_becomes_foreign_later() {
+    let (bucket, node) = restored().await;
+    let reported = node.upload_block(batch_with(1)).await.oldest;
+    node.add(2).await;
+    node.lose_records().await;
+
+    let later = node.upload_block(batch_with(1)).await.oldest;
+    node.add(1).await;
+    sleep(2 * SWEEP_INTERVAL).await;
+    assert!(!bucket.keys().contains(&reported.key(ID)));
+    assert_eq!(node.keeper.check(false, |_| {}).await.unwrap().rest.foreign_objects, 1);
+    check_kept(&bucket, &node, &keys(&[later])).await;
+}
