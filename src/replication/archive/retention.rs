@@ -12,7 +12,7 @@ use super::{ArchiveError, Archiver, millis};
 use crate::bucket::segment::Segment;
 use crate::cluster::Cluster;
 use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
-use crate::cluster::metadata::archive::{ARCHIVES_SINCE, Chain};
+use crate::cluster::metadata::archive::{ARCHIVES_SINCE, Chain, REBUILDS_SINCE};
 use crate::config::topic::RemoteStorage;
 use crate::log::removal::Reason;
 use crate::replica::Partition;
@@ -140,7 +140,10 @@ async fn retain(
     // The bucket may have taken long, and somebody may have raised the retention meanwhile.
     let is_new = (start_offset, oldest) != (archive.start_offset, Some(chain.oldest));
     if is_new && Arc::ptr_eq(&config, &partition.config()) {
-        let change = ArchiveChange::Trim(oldest);
+        let change = match oldest.filter(|_| archiver.cluster.image().format_version() >= REBUILDS_SINCE) {
+            Some(oldest) => ArchiveChange::TrimChain { oldest, number: archive.number },
+            None => ArchiveChange::Trim(oldest),
+        };
         archiver.cluster.change_archive(ArchiveRequest { id, leader_epoch, start_offset, change }).await?;
     }
     Ok(())

@@ -102,6 +102,27 @@ fn the_number_after_a_rebuild_is_kept_until_the_topic_is_deleted() {
 }
 
 #[test]
+fn a_late_trim_puts_no_replaced_segment_into_a_rebuilt_chain() {
+    let chain_of = |request: ArchiveRequest| match request.change {
+        ArchiveChange::Commit(chain) => chain,
+        other => panic!("{other:?}"),
+    };
+    for (number, base_offset) in [(2, 0), (3, 10)] {
+        let image = &mut world(partition(&[1], &[1]));
+        decide(image, commit(0, 0, 0..10)).unwrap();
+        decide(image, commit(0, 1, 10..20)).unwrap();
+        let newest = chain_of(commit(0, 2, 10..20)).newest;
+        let chain = Box::new(Chain { newest, ..*chain_of(commit(0, 2, 0..10)) });
+        let rebuild = ArchiveChange::Rebuild { chain, highest_number: 2, purged_end: 0, uncopied_end: 0 };
+        decide(image, ArchiveRequest { change: rebuild, ..trim(0) }).unwrap();
+
+        let change = ArchiveChange::TrimChain { oldest: newest.segment, number };
+        assert_eq!(decide(image, ArchiveRequest { change, ..trim(10) }).unwrap().0, 10..20);
+        assert_eq!(image.archive(&FIRST).unwrap().chain.unwrap().oldest.base_offset, base_offset);
+    }
+}
+
+#[test]
 fn objects_wait_for_their_copies_until_their_records_are_deleted() {
     let image = &mut world(partition(&[1], &[1]));
     let ArchiveChange::Commit(chain) = commit(0, 0, 0..10).change else { panic!("no commit") };

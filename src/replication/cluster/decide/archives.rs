@@ -38,6 +38,8 @@ pub enum ArchiveChange {
     Rebuild { chain: Box<Chain>, highest_number: u64, purged_end: i64, uncopied_end: i64 },
     /// As `Commit`, for tiered segments that may lack tombstones below `purged_end` ([`purged_ends`]).
     CommitCompacted { chain: Box<Chain>, purged_end: i64 },
+    /// As `Trim`, with the archive's number when the segment was found. A later rebuild may have replaced it.
+    TrimChain { oldest: Segment, number: u64 },
 }
 
 impl ArchiveChange {
@@ -45,13 +47,13 @@ impl ArchiveChange {
     pub fn since(&self) -> u8 {
         match self {
             Self::Commit(_) | Self::Trim(_) | Self::Clear => ARCHIVES_SINCE,
-            Self::Rebuild { .. } | Self::CommitCompacted { .. } => REBUILDS_SINCE,
+            Self::Rebuild { .. } | Self::CommitCompacted { .. } | Self::TrimChain { .. } => REBUILDS_SINCE,
         }
     }
 
     fn purged_end(&self) -> i64 {
         match self {
-            Self::Commit(_) | Self::Trim(_) | Self::Clear => 0,
+            Self::Commit(_) | Self::Trim(_) | Self::TrimChain { .. } | Self::Clear => 0,
             Self::Rebuild { purged_end, .. } | Self::CommitCompacted { purged_end, .. } => *purged_end,
         }
     }
@@ -173,8 +175,10 @@ fn changed(image: &MetadataImage, before: &Archive, request: &ArchiveRequest) ->
             after.chain = Some(committed(image, before, request, new)?);
             after.number += 1;
         }
-        ArchiveChange::Trim(oldest) => {
-            if let (Some(chain), Some(oldest)) = (&mut after.chain, oldest)
+        ArchiveChange::Trim(None) => {}
+        ArchiveChange::TrimChain { number, .. } if *number < rebuilt_numbers::get(image, request.id) => {}
+        ArchiveChange::Trim(Some(oldest)) | ArchiveChange::TrimChain { oldest, .. } => {
+            if let Some(chain) = &mut after.chain
                 && oldest.number >= chain.first_number
                 && (chain.oldest.end_offset..=after.start_offset).contains(&oldest.base_offset)
             {
