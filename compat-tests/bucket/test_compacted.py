@@ -66,6 +66,20 @@ def test_a_key_that_was_deleted_in_the_bucket_stays_deleted_when_the_topic_becom
         same(values_of(topic.messages(), b"0"), [])
 
 
+@Schedule(seconds=5)
+def test_a_change_from_compact_to_delete_can_be_taken_back(folder):
+    with Site(folder) as site:
+        topic = site.create("table", COMPACTED | COLD | {"remote.storage.enable": "true"})
+        topic.write(range(3))
+        site.alter(topic, "cleanup.policy=delete")
+        topic.until_evicted(3)
+
+        site.alter(topic, "cleanup.policy=compact")
+        eventually("the disk has all records", lambda: topic.offset(EARLIEST_LOCAL) == 0)
+        compact_once(topic)
+        same(old_numbers(topic), [0, 1, 2])
+
+
 @Schedule(seconds=8)
 def test_a_tombstone_stays_until_every_replica_has_compacted_that_far(folder):
     with Site(folder, outside=1) as site:

@@ -11,7 +11,7 @@ use crate::bucket::segment::Segment;
 use crate::cluster::metadata::archive::{ARCHIVES_SINCE, Archive, Chain, REBUILDS_SINCE};
 use crate::cluster::metadata::image::{Configs, MetadataImage};
 use crate::cluster::metadata::record::{ConfigResource, PartitionState, Record, ResourceKind};
-use crate::cluster::metadata::{doubted_numbers, purged_ends, rebuilt_numbers, uncopied_ends};
+use crate::cluster::metadata::{doubted_numbers, once_compacted, purged_ends, rebuilt_numbers, uncopied_ends};
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -263,16 +263,18 @@ fn asks_for_tiering(configs: &Configs) -> bool {
 }
 
 /// Compaction needs all records on the disk, so the replicas download the archive. As in Kafka, a topic that has asked
-/// for tiered storage is refused: it is probably too large for that.
+/// for tiered storage is refused: it is probably too large for that. But a person must be able to take back a change
+/// from `compact` to `delete`, before the retention deletes the old keys.
 pub(super) fn check_policy(image: &MetadataImage, resource: &ConfigResource, after: &Configs) -> Result<(), ApiError> {
     if resource.kind != ResourceKind::Topic || !compacts(after) {
         return Ok(());
     }
-    let was_compacted = image.configs(resource).is_some_and(|before| compacts(before));
-    if was_compacted || (image.format_version() >= REBUILDS_SINCE && !asks_for_tiering(after)) {
+    let Some(topic) = image.topic(&resource.name) else { return Ok(()) };
+    let is_compacted = image.configs(resource).is_some_and(|before| compacts(before));
+    let may_fit = !asks_for_tiering(after) || once_compacted::is_listed(image, topic.id);
+    if is_compacted || (may_fit && image.format_version() >= REBUILDS_SINCE) {
         return Ok(());
     }
-    let Some(topic) = image.topic(&resource.name) else { return Ok(()) };
     let ids = (0..topic.partition_count()).map(|partition| TopicIdPartition { topic_id: topic.id, partition });
     if ids.filter_map(|id| image.archive(&id)).all(|archive| archive.tiered().is_none()) {
         return Ok(());
@@ -281,6 +283,7 @@ pub(super) fn check_policy(image: &MetadataImage, resource: &ConfigResource, aft
         ResponseError::InvalidConfig,
         "The topic cannot become compacted, because some of its records may be only in the bucket. If they fit on the \
          disks, remove the topic's own remote.storage.enable and local.retention.* settings, and try again. An upgrade \
-         must be finalised for that.",
+         must be finalised for that. Meanwhile its retention applies: set retention.ms and retention.bytes to -1 to \
+         keep all records.",
     ))
 }

@@ -28,7 +28,8 @@ fn own_policy<'a>(image: &'a MetadataImage, topic: &str) -> Option<&'a str> {
     image.configs(&ConfigResource::topic(topic))?.get(POLICY).map(|policy| &**policy)
 }
 
-fn is_listed(image: &MetadataImage, topic_id: Uuid) -> bool {
+/// Whether a change of the topic's own policy has ended its compaction.
+pub(crate) fn is_listed(image: &MetadataImage, topic_id: Uuid) -> bool {
     let topics = image.configs(&ConfigResource::topic(RESOURCE_NAME));
     topics.is_some_and(|topics| topics.get(topic_id.to_string().as_str()).is_some())
 }
