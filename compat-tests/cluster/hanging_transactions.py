@@ -286,3 +286,72 @@ def test_an_offline_partition_delays_no_other_transaction_after_a_restart() -> N
             assert node.stop() == 0
         cluster.restart(first)
         producer.commit_transaction(120)
+
+
+def test_a_repeated_marker_does_not_commit_the_next_transaction_of_an_expired_producer() -> None:
+    expiration = {"producer.id.expiration.ms": 1000, "producer.id.expiration.check.interval.ms": 100}
+    with Cluster(voters=1, settings=SETTINGS | expiration, outside=2) as cluster:
+        first, coordinator, away = cluster.nodes.values()
+        create(first, "__transaction_state", "2", "--config", "cleanup.policy=compact")
+        create(first, "records", "1")
+        create(first, "offline", "3")
+        producer = begin(first, "repeats", "before")
+        producer.produce("offline", "before")
+        assert producer.flush(60) == 0
+
+        # The decision stays the coordinator's last record while a partition lacks its marker.
+        assert away.stop() == 0
+        producer.commit_transaction(60)
+        take_snapshot(coordinator)
+        cluster.restart(away)
+        eventually("it is complete", lambda: "CompleteCommit" in tool("transactions", "list", node=first))
+
+        describe = ("transactions", "describe-producers", "--topic", "records", "--partition", 0)
+        eventually("the producer expires", lambda: len(tool(*describe, node=first).strip().splitlines()) == 1)
+        offsets = []
+        producer.begin_transaction()
+        producer.produce("records", "never committed", on_delivery=lambda _, record: offsets.append(record.offset()))
+        assert producer.flush(60) == 0
+
+        lose_power(coordinator)
+        cluster.until_ready()
+        begin(first, "repeats", "after").commit_transaction(60)
+        tool("transactions", "abort", "--topic", "records", "--partition", 0, "--start-offset", offsets[0], node=first, check=False)
+        eventually("the last one is read", lambda: "after" in values(first))
+        assert values(first) == ["before", "after"]
+
+
+def test_a_later_repair_does_not_abort_a_transaction_that_waits_for_a_person() -> None:
+    with Cluster(voters=1, settings=SETTINGS, outside=1) as cluster:
+        coordinator, leader = cluster.nodes.values()
+        create(coordinator, "__transaction_state", "1", "--config", "cleanup.policy=compact")
+        create(coordinator, "records", "2")
+
+        def lose(transactional_id: str) -> None:
+            for node in (leader, coordinator):
+                assert node.stop() == 0
+            for _ in ("Ongoing", "Empty"):
+                damage_last(coordinator, transactional_id.encode())
+            assert "removed" in store(coordinator, "repair", "--yes")
+            cluster.restart(coordinator)
+
+        def until_logged(text: str) -> None:
+            # The leader looks only at partitions that somebody has used.
+            tool("transactions", "describe-producers", "--topic", "records", "--partition", 0, node=leader)
+            until(text, lambda: text in leader.log, 120)
+
+        producers = [begin(coordinator, "doubted", "waits")]
+        lose("doubted")
+        # Once the coordinator has loaded a later record, the loss does not explain an unknown transaction any more.
+        wait_for_markers(coordinator, "writes")
+        assert coordinator.stop() == 0
+        for node in (coordinator, leader):
+            cluster.restart(node)
+        until_logged("--start-offset 0")
+
+        producers.append(begin(coordinator, "undecided", "never committed"))
+        lose("undecided")
+        cluster.restart(leader)
+        until_logged("ended a hanging transaction")
+        commit_by_hand(leader, 0)
+        eventually("the person has decided", lambda: values(coordinator) == ["waits"])

@@ -28,6 +28,7 @@ use crate::log::last_markers::Position;
 use crate::log::producers::ProducerEntry;
 use crate::protocol::end_marker::EndMarker;
 use crate::replica::{Partition, rows};
+use crate::store::StoreError;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
@@ -108,11 +109,15 @@ impl Verdict {
     }
 }
 
+/// May block for an index read.
+fn rows_of(partition: &Partition) -> Result<rows::Rows, StoreError> {
+    let place = partition.log().place();
+    rows::read(&*place.store, place.local_id)
+}
+
 /// Where the log last lost its end. What cannot be read may be anywhere.
 fn lost_end(partition: &Partition) -> Option<i64> {
-    let place = partition.log().place();
-    let repaired =
-        rows::read(&*place.store, place.local_id).map_or(Some(i64::MAX), |noted| noted.number(rows::LOST_END));
+    let repaired = rows_of(partition).map_or(Some(i64::MAX), |noted| noted.number(rows::LOST_END));
     repaired.max(partition.rewound_to().unwrap_or(Some(i64::MAX)))
 }
 
@@ -146,6 +151,10 @@ impl Open {
             coordinator_epoch: entry.coordinator_epoch,
             may_lack_marker: lost_end(partition) > entry.current_txn_first_offset,
         })
+    }
+
+    fn is_doubted_in(&self, noted: &rows::Rows) -> bool {
+        noted.doubted_transaction(self.producer_id) == Some(self.first_offset)
     }
 
     fn producer(&self) -> Producer {
@@ -288,12 +297,34 @@ impl TransactionCoordinator {
         open
     }
 
+    fn replica(&self, topic: &str, index: i32) -> Option<Arc<Partition>> {
+        self.markers.replicas.partition(self.markers.brokers.cluster.image().topic_id(topic)?, index)
+    }
+
+    /// Stores that nobody knows the outcome. A repair needs a restart, so the memory is not enough.
+    fn note_doubt(&self, open: &Open) {
+        let Some(partition) = self.replica(&open.topic, open.partition) else { return };
+        if !rows_of(&partition).is_ok_and(|noted| open.is_doubted_in(&noted)) {
+            // If that fails, the next check tries again.
+            let _ = partition.log().store_rows(vec![rows::doubted_transaction(open.producer_id, open.first_offset)]);
+        }
+    }
+
+    /// A later repair says nothing about what was in doubt before it.
+    fn with_earlier_doubt(&self, open: &Open, verdict: Verdict) -> Verdict {
+        let may_have_been_doubted = || {
+            let Some(partition) = self.replica(&open.topic, open.partition) else { return true };
+            let Ok(noted) = rows_of(&partition) else { return true };
+            // Only the leader of that time has the note.
+            let was_replicated = partition.leadership().replicas > 1 || noted.number(rows::HIGH_WATERMARK).is_some();
+            open.is_doubted_in(&noted) || (was_replicated && open.inherited_at.is_some())
+        };
+        if verdict == Verdict::Undecided && may_have_been_doubted() { Verdict::InDoubt } else { verdict }
+    }
+
     /// The producer's open transaction in a partition that this broker leads.
     fn find_open(&self, topic: &str, index: i32, producer_id: i64) -> Result<Option<Open>, LogError> {
-        let topic_id = self.markers.brokers.cluster.image().topic_id(topic);
-        let Some(partition) = topic_id.and_then(|id| self.markers.replicas.partition(id, index)) else {
-            return Ok(None);
-        };
+        let Some(partition) = self.replica(topic, index) else { return Ok(None) };
         let entry = partition.log().producer(producer_id)?;
         Ok(entry.and_then(|entry| Open::of(&partition, producer_id, &entry)))
     }
@@ -315,12 +346,11 @@ impl TransactionCoordinator {
 
         let forgotten = forgotten.into_iter().map(|(open, _)| open).collect();
         for (open, verdict) in self.not_pending(forgotten, true).await.unwrap_or_default() {
-            // A later repair says nothing about what was in doubt before it.
-            let stays_in_doubt = verdict == Verdict::Undecided && reported.contains(&open);
-            if stays_in_doubt || !self.is_still_open(&open) {
+            if !self.is_still_open(&open) {
                 continue;
             }
-            let Some(commits) = verdict.commits() else {
+            let Some(commits) = self.with_earlier_doubt(&open, verdict).commits() else {
+                self.note_doubt(&open);
                 if reported.insert(open.clone()) {
                     open.ask_for_decision(verdict);
                 }
@@ -417,7 +447,9 @@ impl TransactionCoordinator {
         let fences = has_older_epoch && !self.markers.brokers.cluster.lease().is_in_doubt();
         match self.ask_about(id, open, fences).await {
             Ok(Verdict::Pending) | Err(NoAnswer::OlderVersion) if !has_older_epoch => Some(()),
-            Ok(verdict) if self.is_still_open(open) => self.end_open(open, verdict.commits()?).await.ok(),
+            Ok(verdict) if self.is_still_open(open) => {
+                self.end_open(open, self.with_earlier_doubt(open, verdict).commits()?).await.ok()
+            }
             Ok(_) | Err(_) => None,
         }
     }

@@ -257,6 +257,7 @@ impl Markers {
             seen.all_since_epoch = seen.all_since_epoch.filter(|_| ending.is_resumed);
             if is_doubted {
                 seen = seen.doubting(ending.transaction.producer.epoch);
+                seen.doubted_since_ms = Some(ending.transaction.started_ms);
             }
             all.entry(Arc::clone(topic)).or_default().insert(id.partition, seen);
         }

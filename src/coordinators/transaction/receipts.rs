@@ -50,6 +50,8 @@ pub struct Seen {
     pub end: Option<Position>,
     /// It has written no marker after `end` with this producer epoch or a higher one. `None`: it may have.
     pub all_since_epoch: Option<i16>,
+    /// When the transaction began, if the coordinator may have lost the records after its decision.
+    pub doubted_since_ms: Option<i64>,
 }
 
 impl Seen {
@@ -99,7 +101,7 @@ impl Receipts {
     pub(super) fn seen(&self, id: TopicIdPartition) -> Seen {
         let receipt = self.get(id);
         let all_since_epoch = if receipt.is_some_and(|one| one.is_last) { Some(0) } else { self.all_since_epoch };
-        Seen { topic_id: id.topic_id, end: receipt.map(|one| one.end), all_since_epoch }
+        Seen { topic_id: id.topic_id, end: receipt.map(|one| one.end), all_since_epoch, doubted_since_ms: None }
     }
 
     /// The outcome of the transaction that begins here, if it has ended and is not too old.

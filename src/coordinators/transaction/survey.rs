@@ -16,7 +16,7 @@ use super::TransactionCoordinator;
 use super::markers::{NoAnswer, longer, with_ids};
 use super::shard::Ending;
 use super::state::{EPOCH_PER_TRANSACTION, Partitions, Phase, Transaction};
-use super::traces::{Search, Trace, TraceRequest, Traces};
+use super::traces::{Search, Trace, TraceRequest, Traces, may_have_expired};
 use crate::cluster::MetadataImage;
 use crate::cluster::metadata::format::REWINDS_SINCE;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
@@ -27,8 +27,6 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// For so long, a survey repeats the searches that did not end at one broker. A search in a long log may always time out.
 const REPEAT_SEARCHES_FOR: Duration = Duration::from_secs(60);
-/// By so much a partition's clock may be behind that of the coordinator.
-const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// What a shard has loaded.
 pub struct Survey {
@@ -69,10 +67,18 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// A partition may have forgotten the markers of transactions that began by then. So its silence proves no abort.
-    fn note_expiry(&mut self, open: &[(Arc<str>, Arc<Transaction>)], until_ms: i64) {
-        for (id, loaded) in open.iter().filter(|(_, one)| one.started_ms <= until_ms.saturating_add(CLOCK_SKEW_MS)) {
-            self.behind.entry(Arc::clone(id)).or_insert(Behind { loaded: Arc::clone(loaded), is_committed: None });
+    /// A partition may have forgotten the markers of transactions that began by then. So its silence proves no abort,
+    /// and what it has open under an older client's epoch may be a later transaction than the decided one.
+    fn note_expiry(&mut self, survey: &Survey, until_ms: i64) {
+        for (id, loaded) in survey.loaded.values().filter(|(id, _)| self.doubted.contains(id)) {
+            let needs_markers = match loaded.phase {
+                Phase::Ongoing => true,
+                Phase::Prepared(_) => loaded.version < EPOCH_PER_TRANSACTION,
+                Phase::Empty | Phase::Complete(_) => false,
+            };
+            if needs_markers && may_have_expired(loaded.started_ms, until_ms) {
+                self.behind.entry(Arc::clone(id)).or_insert(Behind { loaded: Arc::clone(loaded), is_committed: None });
+            }
         }
     }
 }
@@ -165,7 +171,7 @@ impl TransactionCoordinator {
             let patience = if pause.is_zero() { FAILOVER_TIMEOUT } else { WARNING_INTERVAL };
             let answers = self.ask_leaders(&image, &survey, &unheard, patience).await;
             if let Some(until_ms) = answers.iter().filter_map(|answer| answer.expired_until_ms).max() {
-                findings.note_expiry(&open, until_ms);
+                findings.note_expiry(&survey, until_ms);
             }
             for (id, traces) in answers.into_iter().flat_map(|answer| answer.partitions) {
                 let compared = self.compare(&image, &survey, id, &traces, &mut findings).await;

@@ -29,6 +29,8 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 const SEARCH_OFFSETS: i64 = 1_000_000;
 const READ_BYTES: usize = 1 << 20;
 const MOST_READ_BYTES: usize = 16 << 20;
+/// By so much a partition's clock may be behind that of the coordinator.
+const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// The names of the fields are part of the format, here and below.
 #[derive(Default, Serialize, Deserialize)]
@@ -194,6 +196,25 @@ fn skips_epoch(marker: &EndMarker, open_epoch: i16) -> bool {
     !is_fence && (0..marker.producer_epoch.saturating_sub(1)).contains(&open_epoch)
 }
 
+/// Whether a log that has forgotten the markers until `expired_until_ms` may have had one of this transaction.
+pub(super) fn may_have_expired(started_ms: i64, expired_until_ms: i64) -> bool {
+    started_ms <= expired_until_ms.saturating_add(CLOCK_SKEW_MS)
+}
+
+/// Whether a marker that the coordinator does not know may lie before the open transaction.
+fn has_unseen_marker(
+    log: &PartitionLog,
+    producer_id: i64,
+    seen: Seen,
+    begin: Option<Position>,
+) -> Result<bool, LogError> {
+    if let Some(last) = log.last_marker(producer_id)? {
+        return Ok(seen.misses(last) && Some(last.position) < begin);
+    }
+    let Some(started_ms) = seen.doubted_since_ms else { return Ok(false) };
+    Ok(log.expired_until_ms()?.is_some_and(|until_ms| may_have_expired(started_ms, until_ms)))
+}
+
 /// Returns where the transaction begins that the marker will end.
 fn check_marker(partition: &Partition, marker: &EndMarker, seen: Option<Seen>) -> Result<Option<Position>, LogError> {
     let log = partition.log();
@@ -206,9 +227,7 @@ fn check_marker(partition: &Partition, marker: &EndMarker, seen: Option<Seen>) -
     let is_earlier = (skips_epoch(marker, entry.producer_epoch) || has_ended) && is_inherited(partition, producer_id);
 
     let is_later = match seen.filter(|seen| seen.all_since_epoch.is_some()) {
-        Some(seen) => {
-            log.last_marker(producer_id)?.is_some_and(|last| seen.misses(last) && Some(last.position) < begin)
-        }
+        Some(seen) => has_unseen_marker(log, producer_id, seen, begin)?,
         None => false,
     };
 

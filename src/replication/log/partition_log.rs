@@ -650,7 +650,7 @@ impl PartitionLog {
     }
 
     /// Queues a change of rows.
-    pub(crate) fn store_rows(&self, rows: Vec<StateRow>) -> Result<(), StoreError> {
+    pub fn store_rows(&self, rows: Vec<StateRow>) -> Result<(), StoreError> {
         // The lock comes first: in another log directory, the id means another partition.
         let mut state = self.state.lock();
         let write = Write::State { local_id: self.place.load().local_id, state: rows };

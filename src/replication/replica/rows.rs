@@ -54,6 +54,8 @@ pub const UNMARKED_LOSS: &[u8] = b"unmarked-loss";
 pub const SETTLED_BELOW: &[u8] = b"settled-below";
 /// Set there for good once the log has lost its end while other logs have kept theirs.
 pub const LOST_DECISIONS: &[u8] = b"lost-decisions";
+/// The first offset of a hanging transaction whose outcome nobody knew. Its producer id follows.
+const DOUBTED_TRANSACTION: &[u8] = b"doubted-transaction";
 /// From here on, a compacted log has taken old values from its archive, and may not have all their tombstones yet.
 pub const FOLLOWS_ARCHIVE: &[u8] = b"follows-archive";
 /// Set beside it: the first number of the chain that has these tombstones.
@@ -106,6 +108,10 @@ pub fn suspect(offset: i64, is_suspect: bool) -> StateRow {
     with_suffix(SUSPECT, &offset.to_be_bytes(), is_suspect.then_some(1))
 }
 
+pub fn doubted_transaction(producer_id: i64, first_offset: i64) -> StateRow {
+    with_suffix(DOUBTED_TRANSACTION, &producer_id.to_be_bytes(), Some(first_offset))
+}
+
 pub struct Rows(Vec<(Bytes, Bytes)>);
 
 /// Reads the index, so it may block.
@@ -137,6 +143,11 @@ impl Rows {
 
     pub fn filled_by(&self) -> BTreeSet<BrokerId> {
         self.suffixes(FILLED_BY).flat_map(<[u8; 4]>::try_from).map(BrokerId::from_be_bytes).collect()
+    }
+
+    /// What [`doubted_transaction`] has stored.
+    pub fn doubted_transaction(&self, producer_id: i64) -> Option<i64> {
+        self.number(&[DOUBTED_TRANSACTION, &producer_id.to_be_bytes()].concat())
     }
 
     pub fn offsets(&self) -> StoredOffsets {
