@@ -28,7 +28,8 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: End
     let version = if context.api_version >= EPOCH_VERSION { EPOCH_PER_TRANSACTION } else { 0 };
     let end =
         End { producer: producer(request.producer_id, request.producer_epoch), commit: request.committed, version };
-    match broker.transactions.end(&copied(&request.transactional_id), end).await {
+    // A client that has left repeats the request, and goes on. Then this one could end its next transaction.
+    match context.while_client_stays(broker.transactions.end(&copied(&request.transactional_id), end)).await.flatten() {
         Ok(next) => EndTxnResponse::default().with_producer_id(ProducerId(next.id)).with_producer_epoch(next.epoch),
         Err(error) if context.api_version < FENCED_VERSION => failed(for_old_clients(error)),
         Err(error) => failed(error),
