@@ -137,7 +137,8 @@ impl Partition {
         let given_up = self.given_up().or_else(|| self.given_up_in(&rows));
         let stored = rows.suffixes(rows::COPIED_HOLES).filter_map(GivenUp::parse).chain(given_up);
         let holes = GivenUp::join_all(stored.chain(copied));
-        Ok(holes.filter(|holes| holes.offsets.end > self.log.start_offset()))
+        // The bucket has got an evicted part with its holes, so a former replica may still have their last copy.
+        Ok(holes.filter(|holes| holes.offsets.end > self.start_offset()))
     }
 
     /// Whether given-up records may come back into this topic. A coordinator or the registry has its state in memory, and

@@ -26,7 +26,19 @@ impl ReplicaManager {
     }
 
     pub(super) fn report_given_up(&self, image: &MetadataImage, id: &TopicIdPartition) {
-        if self.change_stray(id, |stray| std::mem::replace(&mut stray.is_hole_reported, true)) == Some(false) {
+        if self.change_stray(id, |stray| std::mem::replace(&mut stray.is_hole_reported, true)) != Some(false) {
+            return;
+        }
+
+        if image.archive(id).is_some_and(|archive| archive.tiered().is_some()) {
+            // Returned records do not reach the bucket, so an eviction would drop them again.
+            error!(
+                topic = topic_of(image, id),
+                topic_id = %id.topic_id,
+                partition = id.partition,
+                "a repair has given up records that a former replica on this broker may still have, so that replica stays. The partition is in the bucket without them, so do not add this broker to it. Stop the broker, copy its log directory, and save them with `ottla store salvage`. Then delete the replica with `ottla store strays --remove --topic-id ID --partition N`"
+            );
+        } else {
             error!(
                 topic = topic_of(image, id),
                 topic_id = %id.topic_id,
