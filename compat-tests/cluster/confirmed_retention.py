@@ -6,6 +6,7 @@ import time
 from losses import RECORDS, create, read, write
 from nodes import Cluster, Node, eventually, pause, resume, tool
 from outcomes import NotRun
+from replication import until_in_sync
 
 QUICK = {"log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0, "log.cleaner.backoff.ms": 100}
 EAGER = ("--config=cleanup.policy=compact", "--config=segment.ms=1", "--config=min.cleanable.dirty.ratio=0")
@@ -42,6 +43,23 @@ def test_a_paused_broker_hears_of_a_longer_retention_before_it_deletes() -> None
         eventually("it leads again", lambda: "Leader: 2" in tool("topics", "--describe", "--topic", "records", node=controller))
         until_cleaned(controller, 2)
         assert read(controller, "records", "kept") == RECORDS
+
+
+def test_a_wrong_retention_that_only_a_follower_has_checked_deletes_nothing() -> None:
+    cluster = Cluster(voters=1, outside=2, settings=QUICK)
+    _, follower, leader = cluster.nodes.values()
+    leader.settings["log.retention.check.interval.ms"] = 3_600_000
+    with cluster:
+        create(leader, "records", "3:2")
+        write(leader, "records", "kept")
+        until_in_sync(cluster, 2, "records")
+        tool("configs", "--alter", "--topic", "records", "--add-config", "retention.ms=1", node=leader)
+        until_cleaned(leader, 2)
+        tool("configs", "--alter", "--topic", "records", "--add-config", "retention.ms=-1", node=leader)
+
+        assert leader.stop() == 0
+        eventually("the follower leads", lambda: "Leader: 2" in tool("topics", "--describe", "--topic", "records", node=follower))
+        assert read(follower, "records", "kept") == RECORDS
 
 
 def test_a_running_compaction_stops_for_a_longer_lag() -> None:

@@ -340,7 +340,7 @@ async fn retention_round(broker: &Broker, partitions: impl Fn() -> Vec<Arc<Parti
     let ask = || async {
         let mut limits = Vec::new();
         for partition in partitions() {
-            match partition.retention_limit().await {
+            match partition.retention_limit(needs_room(broker, &partition)).await {
                 Ok(limit) => limits.push((partition, limit)),
                 Err(error) => warn_of_failed_retention(&partition, &error),
             }
@@ -354,6 +354,10 @@ async fn retention_round(broker: &Broker, partitions: impl Fn() -> Vec<Arc<Parti
         moved += u32::from(retain(broker, &partition, limit, &time).await);
     }
     moved
+}
+
+fn needs_room(broker: &Broker, partition: &Partition) -> bool {
+    broker.replicas.space().directories.iter().any(|one| partition.log().is_in(&one.store) && one.needs_room())
 }
 
 fn warn_of_failed_retention(partition: &Partition, error: &ReplicaError) {

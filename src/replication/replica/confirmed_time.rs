@@ -1,8 +1,8 @@
 //! The time by which a broker may delete. Other nodes' clocks have reached it, and each setting that was changed before
 //! it has taken effect here.
 //!
-//! Each replica deletes by itself, and the others follow its log start when it leads. So one node that is paused, is cut
-//! off or has a wrong clock would delete for all.
+//! The other replicas follow the log start of whoever leads, now or later. So one node that is paused, is cut off or has
+//! a wrong clock would delete for all.
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};

@@ -15,7 +15,7 @@ use super::archiving::Work;
 use super::gathered::Gathered;
 use super::{Partition, ReplicaManager};
 use crate::cluster::MetadataImage;
-use crate::store::{RecordStore, StoreError};
+use crate::store::{Health, RecordStore, StoreError};
 use crate::types::topic_name::is_internal;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
@@ -105,6 +105,11 @@ impl DirectorySpace {
     pub fn room_bytes_below(&self, percent: u64) -> u64 {
         let live_bytes = self.store.live_bytes() + self.others_bytes.load(Ordering::Relaxed);
         (self.capacity_bytes.load(Ordering::Relaxed) / 100 * percent).saturating_sub(live_bytes)
+    }
+
+    /// Whether it refuses some records, or all.
+    pub fn needs_room(&self) -> bool {
+        self.free_bytes_above(COPY_PERCENT).is_some() || matches!(self.store.health(), Health::LowSpace { .. })
     }
 
     /// The free bytes, if more than this share of the space is used.

@@ -117,6 +117,7 @@ impl Partition {
         let _saved = truncated::save_acknowledged(self, offset).await?;
         let needs_refill = self.plan_refill(offset).await?;
         let meets_stand_ins = self.meets_stand_ins(offset, &reopened).await;
+        self.forget_sighting()?;
 
         let truncated = {
             let _unchanged = self.check_follower(leader_epoch)?;

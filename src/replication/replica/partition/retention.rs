@@ -35,10 +35,12 @@ pub struct RetentionLimit {
     /// Where `retention.bytes` let the log start. Later records must not push earlier ones out either.
     start_by_size: i64,
     truncations: usize,
+    needs_room: bool,
 }
 
 impl Partition {
-    pub async fn retention_limit(&self) -> Result<RetentionLimit, ReplicaError> {
+    /// `needs_room`: its log directory is nearly full.
+    pub async fn retention_limit(&self, needs_room: bool) -> Result<RetentionLimit, ReplicaError> {
         let config = self.config();
         let truncations = self.log.truncations();
         let high_watermark = self.high_watermark();
@@ -47,7 +49,7 @@ impl Partition {
             Some(retention) => self.log.retained_from(retention).await?,
             None => 0,
         };
-        Ok(RetentionLimit { high_watermark, start_by_size, truncations })
+        Ok(RetentionLimit { high_watermark, start_by_size, truncations, needs_room })
     }
 
     /// Removes records after the topic's retention (`cleanup.policy=delete`). Returns the new log start offset if it
@@ -63,11 +65,11 @@ impl Partition {
         if let Some(retention) = by_size(&config, limit.start_by_size)
             && limit.start_by_size > self.log.start_offset()
         {
-            moved = self.log.retain(retention, Reason::Retention, still_applies).await?;
+            let may_delete = || still_applies() && self.decides_on_retention(limit);
+            moved = self.log.retain(retention, Reason::Retention, may_delete).await?;
         }
         if config.retention_ms >= 0 {
-            let end_offset = limit.high_watermark.min(self.high_watermark());
-            moved = self.retain_by_age(&config, end_offset, time, still_applies).await?.or(moved);
+            moved = self.retain_by_age(&config, limit, time, still_applies).await?.or(moved);
         }
         Ok(moved)
     }
@@ -76,10 +78,17 @@ impl Partition {
         config.cleanup_delete && !self.is_tiered() && !self.gone.load(Ordering::Acquire)
     }
 
+    /// A follower takes its leader's log start. With a start of its own, a wrong setting that only its check has met
+    /// would stay unnoticed until it leads, and then delete on all replicas. But a full disk must get room without a leader.
+    fn decides_on_retention(&self, limit: RetentionLimit) -> bool {
+        let leadership = self.leadership();
+        limit.needs_room || leadership.replicas <= 1 || leadership.leader == self.broker_id
+    }
+
     async fn retain_by_age(
         &self,
         config: &TopicConfig,
-        end_offset: i64,
+        limit: RetentionLimit,
         time: &RetentionTime,
         still_applies: impl Fn() -> bool + Sync,
     ) -> Result<Option<i64>, ReplicaError> {
@@ -87,7 +96,7 @@ impl Partition {
         let retention = Retention {
             older_than_ms: Some(older_than_ms),
             keep_bytes: None,
-            end_offset,
+            end_offset: limit.high_watermark.min(self.high_watermark()),
             untimed_end_offset: i64::MAX,
         };
         let furthest_start = self.log.retained_from(retention).await?;
@@ -103,10 +112,12 @@ impl Partition {
         let first_hole = self.gap().filter(|_| self.look_at_damage(|damage| damage.has_holes));
         let end_offset = self.start_of_late_runs(furthest_start, config).await?.min(first_hole.unwrap_or(i64::MAX));
         let limits = Retention { untimed_end_offset, end_offset, ..retention };
-        let moved = self.log.retain(limits, Reason::Retention, &still_applies).await?;
+        let may_delete = || still_applies() && self.decides_on_retention(limit);
+        let moved = self.log.retain(limits, Reason::Retention, may_delete).await?;
 
         let start_offset = self.log.start_offset();
-        let is_ageing = expired.is_none() && sighting.is_some_and(|seen| seen.end_offset > start_offset);
+        let is_used_up = expired.is_some() && self.decides_on_retention(limit);
+        let is_ageing = !is_used_up && sighting.is_some_and(|seen| seen.end_offset > start_offset);
         if start_offset < end_offset && !is_ageing && still_applies() {
             may_block(|| self.note(Sighting { end_offset: retention.end_offset, at_ms: time.now_ms }))?;
         }
@@ -177,6 +188,11 @@ impl Partition {
         ])?)
     }
 
+    /// For a truncation after which newer records have the same offsets and the same leader epoch.
+    pub(super) fn forget_sighting(&self) -> Result<(), LogError> {
+        Ok(self.log.store_rows(vec![rows::row(UNTIMED_END, None)])?)
+    }
+
     fn epoch_before(&self, end_offset: i64) -> Result<Option<i64>, LogError> {
         Ok(self.log.epoch_at(end_offset - 1)?.map(i64::from))
     }
@@ -205,11 +221,35 @@ mod tests {
         assert_eq!(repaired.find_gap(), Some(0));
         let mut much_later = RetentionTime::default();
         much_later.now_ms = i64::MAX / 2;
-        let limit = repaired.retention_limit().await.unwrap();
+        let limit = repaired.retention_limit(false).await.unwrap();
         assert_eq!(repaired.retain(limit, &much_later).await, Ok(None));
 
         repaired.change_damage(|damage| *damage = Default::default());
         assert_eq!(repaired.retain(limit, &much_later).await, Ok(Some(1)));
+    }
+
+    #[tokio::test]
+    async fn a_follower_leaves_retention_to_its_leader_unless_its_disk_is_full() {
+        let mut much_later = RetentionTime::default();
+        much_later.now_ms = i64::MAX / 2;
+
+        for (retention_ms, retention_bytes, start) in [(1, -1, 2), (-1, 1, 1)] {
+            let (_store, partition) = fixture();
+            let mut config = (*partition.config()).clone();
+            config.retention_ms = retention_ms;
+            config.retention_bytes = retention_bytes;
+            partition.set_config(Arc::new(config));
+            partition.set_leadership(&led_by(ME, 0, 1, 1));
+            for _ in 0..2 {
+                append(&partition).unwrap().done().await.unwrap();
+            }
+            partition.set_leadership(&led_by(ME + 1, 1, 2, 2));
+
+            for (is_full, moved) in [(false, None), (true, Some(start))] {
+                let limit = partition.retention_limit(is_full).await.unwrap();
+                assert_eq!(partition.retain(limit, &much_later).await, Ok(moved));
+            }
+        }
     }
 
     #[tokio::test]
@@ -231,11 +271,11 @@ mod tests {
             };
 
             append_two().await;
-            let limit = partition.retention_limit().await.unwrap();
+            let limit = partition.retention_limit(false).await.unwrap();
             append_two().await;
             assert_eq!(partition.retain(limit, &much_later).await, Ok(Some(starts[0])));
 
-            let next_limit = partition.retention_limit().await.unwrap();
+            let next_limit = partition.retention_limit(false).await.unwrap();
             assert_eq!(partition.retain(next_limit, &much_later).await, Ok(Some(starts[1])));
         }
     }
