@@ -143,6 +143,11 @@ struct Due {
     priority: Priority,
 }
 
+/// A broker that is cut off would not hear that a person has taken a wrong setting back.
+fn may_have_old_settings(partition: &Partition) -> bool {
+    partition.is_lease_over() && !topic_name::is_internal(partition.topic())
+}
+
 /// Whether a pass that began under the settings `before` could remove what those of `now` keep.
 fn keeps_more(now: &TopicConfig, before: &TopicConfig) -> bool {
     !now.cleanup_compact
@@ -276,6 +281,7 @@ impl Work {
             return Ok(None);
         }
         let is_held = log.is_moving() || log.is_content_kept() || partition.gap().is_some() || partition.is_tiered();
+        let is_held = is_held || may_have_old_settings(partition);
         // A pass on a hung disk would stop the compaction of all other log directories.
         let is_stalled = self.parts.replicas.is_stalled(log);
         if matches!(health, Health::ReadOnly { .. }) || is_stalled || is_held || known.rests_until > Instant::now() {
@@ -359,7 +365,8 @@ impl Work {
                 pace.spend(bytes, || config().log_cleaner_io_max_bytes_per_second).await;
                 // A move and the mender wait for its end.
                 let is_in_the_way = partition.log().is_moving() || partition.gap().is_some();
-                !keeps_more(&partition.config(), &begun_under) && !partition.is_gone() && !is_in_the_way
+                let may_keep_more = keeps_more(&partition.config(), &begun_under) || may_have_old_settings(&partition);
+                !may_keep_more && !partition.is_gone() && !is_in_the_way
             };
             compact(partition.log(), &order, &open_memory, go_on).await
         }

@@ -19,6 +19,10 @@ const DOUBT_INTERVAL: Duration = Duration::from_millis(20);
 const DRAIN_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Partition {
+    pub(in crate::replica) fn is_lease_over(&self) -> bool {
+        self.lease.is_over()
+    }
+
     /// What an `acks=1` write still waits for after it is written. Ask just before the answer: the process or the disk
     /// may have stood still since the append.
     ///
