@@ -98,12 +98,9 @@ impl Members {
         if unwanted.is_empty() {
             return refuse(ControllerIdNotRegistered, format!("Controller ID {id} is not currently registered."));
         }
-        let is_alive = || unwanted.iter().any(|member| self.contacts.answered_within(*member, ALIVE));
-        if is_alive() {
-            // It may have stopped a moment ago.
-            sleep(ALIVE).await;
-        }
-        if is_alive() {
+        // It may have stopped a moment ago, or this leader may be too new to have heard from it.
+        sleep(ALIVE).await;
+        if unwanted.iter().any(|member| self.contacts.answered_within(*member, ALIVE)) {
             return Ok(());
         }
         self.change(ChangeMembers::RemoveNodes(unwanted)).await
