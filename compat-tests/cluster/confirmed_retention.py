@@ -115,6 +115,23 @@ def test_a_clock_that_is_ahead_deletes_nothing_early_on_the_only_controller() ->
     run_with_clock_ahead(voters=1)
 
 
+def test_a_broker_whose_clock_is_behind_dates_no_records_or_commits_back() -> None:
+    cluster = Cluster(voters=3)
+    wrong, right, _ = cluster.nodes.values()
+    wrong.within = (*faketime(), "FAKETIME=-8d")
+    with cluster:
+        create(right, "records", "1", "--config=message.timestamp.type=LogAppendTime")
+        eventually("it has compared its clock", lambda: wrong.log.count("ahead of this node's") == 2)
+        write(right, "records", "new")
+
+        an_hour_ago_ms = int(time.time() * 1000) - 3_600_000
+        assert tool("get-offsets", "--topic", "records", "--time", an_hour_ago_ms, node=right).strip() == "records:0:0"
+
+        create(right, "__consumer_offsets", "1", "--config=cleanup.policy=compact")
+        tool("consumer-groups", "--reset-offsets", "--group", "billing", "--topic", "records", "--to-earliest", "--execute", node=right)
+        assert tool("get-offsets", "--topic", "__consumer_offsets", "--time", an_hour_ago_ms, node=right).strip().endswith(":0:0")
+
+
 def test_retention_goes_on_quietly_while_one_voter_is_down() -> None:
     with Cluster(settings=QUICK) as cluster:
         assert cluster.nodes[3].stop() == 0

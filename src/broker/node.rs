@@ -366,15 +366,17 @@ impl Node {
             replicas: Arc::clone(&replicas),
             load_memory: Budget::new(LOAD_MEMORY_BYTES),
         };
-        let groups = coordinators::groups(log.clone(), &config, &clock, &metrics);
+        let record_clock = cluster.record_clock(Arc::clone(&clock));
+        let groups = coordinators::groups(log.clone(), &config, &record_clock, &metrics);
         let of_transactions = ReplicaLog { topic: TRANSACTION_STATE_TOPIC, ..log.clone() };
-        let transactions = coordinators::transactions(Arc::clone(&groups), of_transactions, &config, &clock, &metrics);
+        let transactions =
+            coordinators::transactions(Arc::clone(&groups), of_transactions, &config, &record_clock, &metrics);
         if is_restored {
             transactions.note_restore();
         }
         let schemas = SchemaRegistry::new(log.clone(), Arc::clone(&groups), Arc::clone(&clock));
         let log = ReplicaLog { topic: SHARE_GROUP_STATE_TOPIC, ..log };
-        let share_groups = coordinators::share_groups(groups, log, &config, &clock, &metrics);
+        let share_groups = coordinators::share_groups(groups, log, &config, &record_clock, &metrics);
         let broker = Arc::new(Broker::new(BrokerParts {
             config: current,
             clock,

@@ -246,7 +246,7 @@ pub async fn resend(visit: &Visit, name: String, previewed: Option<TopicId>, wan
 }
 
 fn plan(visit: &Visit, mut change: Change, all: Vec<Outgoing>) -> Result<Plan, Fault> {
-    let (now_ms, image) = (visit.broker().clock.wall_ms(), visit.broker().cluster.image());
+    let (now_ms, image) = (visit.broker().record_time_ms(), visit.broker().cluster.image());
     // Records without a key stay together, and so in order.
     let (random, mut warnings) = (SystemRandomness.below(1 << 30), BTreeSet::new());
     // Each batch knows the places of its records in the request.

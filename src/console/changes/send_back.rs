@@ -640,7 +640,7 @@ impl Sender<'_> {
 
     async fn append(&self, first: &Letter, pending: &Pending, letters: &[&Letter]) -> Result<i64, Fault> {
         let target = self.target(first)?;
-        let now_ms = self.visit.broker().clock.wall_ms();
+        let now_ms = self.visit.broker().record_time_ms();
         let mut batch = BatchBuilder::default().producer(pending.producer_id, pending.epoch, 0);
         for Letter { record, .. } in letters {
             batch.add(now_ms, record.key(), record.value(), &record.headers().collect::<Vec<_>>());

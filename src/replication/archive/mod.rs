@@ -121,6 +121,10 @@ impl Archiver {
     }
 
     /// `ottla.bucket.interval.ms`
+    fn record_time_ms(&self) -> i64 {
+        self.cluster.record_time_ms(self.clock.wall_ms())
+    }
+
     fn interval(&self) -> Duration {
         millis(self.config.load().bucket_interval_ms)
     }

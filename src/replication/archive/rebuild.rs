@@ -231,7 +231,7 @@ impl Rebuild<'_> {
         }
 
         for segment in orphans.usable.iter_mut().filter(|segment| segment.max_timestamp_ms < 0) {
-            segment.max_timestamp_ms = self.archiver.clock.wall_ms();
+            segment.max_timestamp_ms = self.archiver.record_time_ms();
         }
         Ok(orphans)
     }
@@ -348,7 +348,7 @@ impl Rebuild<'_> {
         aborted.dedup_by_key(|one| one.last_offset);
 
         let Built { segment, footer, parts } =
-            builder.seal(aborted, &self.copies.epochs, self.archiver.clock.wall_ms())?;
+            builder.seal(aborted, &self.copies.epochs, self.archiver.record_time_ms())?;
         self.bucket.upload(&segment, footer, parts).await?;
         entries.push(Entry::intact(segment));
         Ok(())
@@ -363,7 +363,7 @@ impl Rebuild<'_> {
             leader_epoch: self.leader_epoch,
             base_offset: offsets.start,
             end_offset: offsets.end,
-            max_timestamp_ms: known_ms.unwrap_or_else(|| self.archiver.clock.wall_ms()),
+            max_timestamp_ms: known_ms.unwrap_or_else(|| self.archiver.record_time_ms()),
             ..Segment::default()
         };
         Entry::lost(segment)

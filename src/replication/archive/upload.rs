@@ -163,7 +163,7 @@ impl Upload<'_> {
             }
             self.partition.check_leader(self.leader_epoch)?;
             let Built { segment, footer, parts } =
-                builder.build(self.stable_offset, self.segment_bytes, now_ms).await?;
+                builder.build(self.stable_offset, self.segment_bytes, self.archiver.record_time_ms()).await?;
             // A deposed leader may have read a part of it from its successor's history.
             self.partition.check_leader(self.leader_epoch)?;
             if builder.has_gaps && followed.is_some() && chain.whole.is_some() {

@@ -73,7 +73,7 @@ use crate::types::time::SharedClock;
 use crate::types::vital::VitalTasks;
 use compare::Comparison;
 use metadata::publish::Publisher;
-use quorum::clocks::Clocks;
+use quorum::clocks::{Clocks, RecordClock};
 use quorum::contacts::Contacts;
 use quorum::early_users::EarlyUsers;
 use quorum::observer::Observer;
@@ -331,7 +331,12 @@ impl Cluster {
             }
         };
         let voters = Arc::new(voters);
-        let clocks = Arc::new(Clocks { network: network.clone(), voters: voters.clone(), ahead_ms: Mutex::default() });
+        let clocks = Arc::new(Clocks {
+            network: network.clone(),
+            voters: voters.clone(),
+            ahead_ms: Mutex::default(),
+            later_time: Arc::default(),
+        });
         tasks.spawn(clocks.clone().run());
         let lease = Arc::new(Lease::new(Duration::from_millis(timing.session_ms)));
         let pulser = Arc::new(Pulser { network, voters, publisher: publisher.clone(), lease: lease.clone() });
@@ -472,6 +477,18 @@ impl Cluster {
     /// This process's own id, new at each start.
     pub fn incarnation_id(&self) -> Uuid {
         self.pulser.network.incarnation
+    }
+
+    /// The time for new records: this node's, unless its clock is far behind most others. Their retention would take
+    /// such records for old ones.
+    #[inline]
+    pub fn record_time_ms(&self, own_ms: i64) -> i64 {
+        self.clocks.later_time.or_own(own_ms)
+    }
+
+    /// A clock that gives [`Self::record_time_ms`].
+    pub fn record_clock(&self, own: SharedClock) -> SharedClock {
+        Arc::new(RecordClock { own, later_time: Arc::clone(&self.clocks.later_time) })
     }
 
     /// Sentences about other nodes whose clocks differ much from this one's.

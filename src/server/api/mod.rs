@@ -133,6 +133,12 @@ pub struct BrokerParts {
 }
 
 impl Broker {
+    /// See [`Cluster::record_time_ms`].
+    #[inline]
+    pub fn record_time_ms(&self) -> i64 {
+        self.cluster.record_time_ms(self.clock.wall_ms())
+    }
+
     pub fn new(parts: BrokerParts) -> Self {
         let BrokerParts {
             config,

@@ -342,7 +342,7 @@ async fn append_one(
 
 /// Converts messages of format 0 or 1. The batch takes their place, also in the request's reservation.
 async fn from_messages(broker: &Broker, messages: &[u8]) -> Result<BytesMut, BatchError> {
-    let convert = |most_bytes| message_set::produced_to_batch(messages, broker.clock.wall_ms(), most_bytes);
+    let convert = |most_bytes| message_set::produced_to_batch(messages, broker.record_time_ms(), most_bytes);
     let (batch, _) = with_memory(&broker.open_memory, messages.len(), DECOMPRESSED_BATCH_MAX_BYTES, convert).await?;
     Ok(batch)
 }
@@ -380,7 +380,7 @@ async fn append_valid(
     partition.check_leader(-1).map_err(|error| replica_failure(&error, partition))?;
     let batch = BatchView { header, bytes: &records, position: 0 };
     let opens_all = broker.config().record_validation == RecordValidation::Full;
-    let rules = produced::rules(partition, opens_all, broker.clock.wall_ms());
+    let rules = produced::rules(partition, opens_all, broker.record_time_ms());
     let checked = check(&broker.open_memory, &batch, partition, &rules).await;
     let refusal = |error| batch_failure(&error, partition.start_offset());
     let (valid, mut anew) = checked.map_err(refusal)?;
