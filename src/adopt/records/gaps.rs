@@ -103,9 +103,11 @@ impl Search<'_> {
     /// Where the log began, if Kafka's notes say that this is below its first segment.
     ///
     /// Kafka moves the first leader epoch with the log start. But it writes that apart from the deletion, and since
-    /// version 3 a start does not catch up on it. So this is no proof.
+    /// version 3 a start does not catch up on it. So this is no proof. Without its checkpoint, nothing says that the log
+    /// began with the first segment.
     fn former_start(&self, first_offset: i64) -> Option<i64> {
-        let first_epoch = self.log.epochs.entries().first().map(|entry| entry.start_offset);
+        let first_epoch = self.log.epochs.entries().first();
+        let first_epoch = first_epoch.map(|entry| if self.has_noted_epochs { entry.start_offset } else { 0 });
         let at_stop = self.noted_start.filter(|_| self.stopped_cleanly);
         let start = first_epoch.into_iter().chain(at_stop).min()?.max(self.noted_start.unwrap_or(0));
 

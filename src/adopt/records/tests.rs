@@ -481,11 +481,14 @@ fn missing_first_segments_are_told_from_deleted_ones() {
     assert_eq!(gaps_without(true, &all, &[(&epochs, b"0\n1\n3 10\n")]), []);
     assert_eq!(gaps_without(true, &name(0, "log"), &[(&epochs, b"0\n1\n3 10\n")]), []);
 
+    // Without the checkpoint, the other replicas must be asked. Otherwise they would follow this log's start.
+    assert_eq!(gaps_without(true, &all, &[(&epochs, b"")]), [(0, 10, Evidence::Likely)]);
+
     // Kafka was killed while it deleted the segment.
     assert_eq!(gaps_without(false, &name(0, "log"), &[(&name(0, "log.deleted"), b"")]), []);
 
     // Only a clean stop has surely noted the newest log start.
-    let noted: [(&str, &[u8]); 2] = [(LOG_STARTS, b"0\n1\nt 0 4\n"), (&epochs, b"")];
+    let noted: [(&str, &[u8]); 2] = [(LOG_STARTS, b"0\n1\nt 0 4\n"), (&epochs, b"0\n1\n3 10\n")];
     assert_eq!(gaps_without(true, &all, &noted), [(4, 10, Evidence::Likely)]);
     assert_eq!(gaps_without(false, &all, &noted), []);
     assert_eq!(gaps_without(true, &name(0, "log"), &[(LOG_STARTS, b"0\n1\nt 0 10\n")]), []);
