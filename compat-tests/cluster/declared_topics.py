@@ -116,6 +116,28 @@ def test_an_edited_declaration_shortens_a_retention_only_once_in_a_cluster() -> 
             check_restart(cluster, node, 5_000_000)
 
 
+def test_a_start_takes_back_no_safer_setting_of_a_declared_topic() -> None:
+    values = {
+        "message.timestamp.type": ("CreateTime", "LogAppendTime"),
+        "message.timestamp.before.max.ms": (9000, 8000),
+        "flush.messages": (9, 1),
+        "flush.ms": (9000, 8000),
+        "ottla.outdated.replica.policy": ("ignore", "wait"),
+    }
+    cluster = Cluster(voters=1)
+    node, declaration = cluster.nodes[1], cluster.folder / "topics.yaml"
+    declaration.write_text(json.dumps({"topics": [{"name": "records", "configs": {key: both[0] for key, both in values.items()}}]}))
+    node.settings["ottla.bootstrap.file"] = declaration
+    with cluster:
+        safer = [f"{key}={both[1]}" for key, both in values.items()]
+        tool("configs", "--alter", "--topic", "records", "--add-config", ",".join(safer), node=node)
+        assert node.stop() == 0
+        cluster.restart(node)
+
+        described = tool("configs", "--describe", "--topic", "records", node=node)
+        assert [pair for pair in safer if pair not in described] == []
+
+
 def test_an_edit_that_was_taken_back_shortens_no_retention_on_a_late_node() -> None:
     cluster = Cluster(voters=1, outside=1)
     first, late = cluster.nodes.values()

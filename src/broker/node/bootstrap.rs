@@ -28,7 +28,10 @@ use crate::cluster::decide::configs::{self, ConfigChange, ConfigChanges, ConfigO
 use crate::cluster::decide::{SystemRandomness, no_quota, partitions};
 use crate::cluster::declared_configs::{self, DeclaredConfig};
 use crate::cluster::{ClusterError, ConfigResource, MetadataImage, Topic};
-use crate::config::{BrokerConfig, ConfigError, DeclaredTopic, TopicConfig, bootstrap, directory_history};
+use crate::config::outdated_replica::OutdatedReplicaPolicy;
+use crate::config::{
+    BrokerConfig, ConfigError, DeclaredTopic, TimestampType, TopicConfig, bootstrap, directory_history,
+};
 use crate::peers::leader::Caller;
 use crate::types::blocking::may_block;
 
@@ -277,7 +280,16 @@ fn keeps_current_value(config: &BrokerConfig, wanted: &DeclaredTopic, key: &str)
 
 /// Whether a topic keeps fewer records, or fewer copies of them, with the configuration `after`.
 fn keeps_less(config: &BrokerConfig, image: &MetadataImage, after: &TopicConfig, before: &TopicConfig) -> bool {
+    // Old timestamps of a producer let new records expire.
+    let has_arrival_times = |topic: &TopicConfig| topic.message_timestamp_type == TimestampType::LogAppendTime;
+    let keeps_last_copies = |topic: &TopicConfig| OutdatedReplicaPolicy::of(topic) == OutdatedReplicaPolicy::Wait;
+
     Policy::of(after, config, image).keeps_less_than(Policy::of(before, config, image))
+        || (has_arrival_times(before) && !has_arrival_times(after))
+        || after.message_timestamp_before_max_ms > before.message_timestamp_before_max_ms
+        || after.flush_ms > before.flush_ms
+        || after.flush_messages > before.flush_messages
+        || (keeps_last_copies(before) && !keeps_last_copies(after))
         || after.min_insync_replicas < before.min_insync_replicas
         || (after.unclean_leader_election_enable && !before.unclean_leader_election_enable)
 }
