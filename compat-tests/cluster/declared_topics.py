@@ -37,6 +37,18 @@ def test_a_minimum_compaction_lag_above_one_brokers_maximum_holds_there_too() ->
         eventually("it has the lag", lambda: f"  {lag} " in tool("configs", "--describe", "--all", "--broker", 2, node=limited), within_s=30)
 
 
+def test_a_stored_value_that_no_longer_fits_blocks_no_other_change() -> None:
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        tool("configs", "--alter", "--broker", 1, "--add-config", "log.cleaner.max.compaction.lag.ms=1000", node=node)
+        assert node.stop() == 0
+        node.settings["log.cleaner.min.compaction.lag.ms"] = 2000
+        cluster.restart(node)
+
+        tool("configs", "--alter", "--broker", 1, "--add-config", "log.retention.ms=-1", node=node)
+        eventually("it has the retention", lambda: "log.retention.ms=-1" in tool("configs", "--describe", "--broker", 1, node=node))
+
+
 def test_a_declared_topic_gets_its_replicas_as_nodes_join() -> None:
     with machines(2) as (first, second):
         declaration = first.folder / "topics.yaml"

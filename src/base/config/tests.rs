@@ -1,7 +1,7 @@
 use super::broker::{broker_key, broker_keys, synonyms};
 use super::fixtures::{broker, map};
 use super::key::{DefaultValue, Value};
-use super::topic::{broker_synonyms, topic_key, topic_keys, validate_overrides};
+use super::topic::{broker_synonyms, topic_key, topic_keys, validate_change, validate_overrides};
 use super::*;
 
 fn refused(pairs: &[(&str, &str)], part: &str) {
@@ -289,6 +289,18 @@ fn a_topics_overrides_win() {
     assert_eq!((topic.segment_bytes, topic.retention_ms), (1000, 1000));
     assert_eq!(topic.compression, CompressionType::Gzip(9));
     assert_eq!(broker.topic_defaults.compression, CompressionType::Zstd(3));
+}
+
+#[test]
+fn an_old_conflict_does_not_keep_a_topic_from_raising_its_retention() {
+    let broker = broker(&[("log.cleaner.min.compaction.lag.ms", "9")]).unwrap();
+    let old = ("max.compaction.lag.ms", "8");
+    let passes = |pairs: &[(&str, &str)]| validate_change(&broker, &map(pairs), Some(&map(&[old]))).is_ok();
+
+    assert!(passes(&[old, ("retention.ms", "-1")]));
+    assert!(!passes(&[old, ("retention.ms", "soon")]));
+    assert!(!passes(&[old, ("remote.storage.enable", "true")]));
+    assert!(!passes(&[("max.compaction.lag.ms", "7")]));
 }
 
 #[test]

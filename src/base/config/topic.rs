@@ -351,23 +351,45 @@ pub fn validate_overrides<K: AsRef<str>, V: AsRef<str>>(
     broker: &BrokerConfig,
     overrides: &BTreeMap<K, V>,
 ) -> Result<(), ConfigError> {
+    validate_change(broker, overrides, None)
+}
+
+/// As [`validate_overrides`], but a conflict may stay that the topic has already. A later change of the brokers can have
+/// caused it, and it must not keep a person from raising the retention.
+///
+/// # Errors
+/// As [`validate_overrides`].
+pub fn validate_change<K: AsRef<str>, V: AsRef<str>>(
+    broker: &BrokerConfig,
+    overrides: &BTreeMap<K, V>,
+    existing: Option<&BTreeMap<K, V>>,
+) -> Result<(), ConfigError> {
     if let Some(name) = overrides.keys().map(AsRef::as_ref).find(|name| topic_key(name).is_none()) {
         return Err(unknown(name));
     }
-    let config = TopicConfig::resolve(broker, overrides)?;
+    let before = existing.and_then(|existing| TopicConfig::resolve(broker, existing).ok());
+    let known = before.map(|before| conflicts(broker, &before)).unwrap_or_default();
+    let after = TopicConfig::resolve(broker, overrides)?;
+    let new = conflicts(broker, &after).into_iter().find(|one| !known.contains(one));
+    new.map_or(Ok(()), |message| Err(ConfigError::Relation(message)))
+}
+
+/// The messages for the client.
+fn conflicts(broker: &BrokerConfig, config: &TopicConfig) -> Vec<String> {
+    let mut conflicts = Vec::new();
     let (least, most) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);
     if least > most {
-        return Err(ConfigError::Relation(format!(
+        conflicts.push(format!(
             "conflict topic config setting min.compaction.lag.ms ({least}) > max.compaction.lag.ms ({most})"
-        )));
+        ));
     }
     if config.schema_validation.is_some() && !broker.registry_enable {
         let message = "Schema validation needs the broker's schema registry, but ottla.registry.enable is false.";
-        return Err(ConfigError::Relation(message.into()));
+        conflicts.push(message.into());
     }
     if config.remote.is_enabled() && broker.bucket_url.is_none() {
         let message = "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.";
-        return Err(ConfigError::Relation(message.into()));
+        conflicts.push(message.into());
     }
-    Ok(())
+    conflicts
 }

@@ -121,6 +121,18 @@ fn broker_configs(broker: &Broker, resource: &AlterConfigsResource) -> Result<BT
     let stored = image.configs(&stored);
     let usable = stored.map(|all| dynamic::usable(config.static_settings(), all, !name.is_empty()));
     let mut configs = usable.unwrap_or_default();
+
+    // The broker runs without a stored value that no longer fits, so that must not block a change of other keys.
+    let fitted = match name.is_empty() {
+        true => config.with_fitting_dynamic(&configs, config.dynamic_broker()),
+        false => config.with_fitting_dynamic(config.dynamic_default(), &configs),
+    };
+    if let Ok((fitted, _)) = fitted {
+        let in_force = if name.is_empty() { fitted.dynamic_default() } else { fitted.dynamic_broker() };
+        let is_named = |key: &str| resource.configs.iter().any(|change| change.name.as_str() == key);
+        configs.retain(|key, _| in_force.contains_key(key) || is_named(key));
+    }
+
     for config in &resource.configs {
         let key = config.name.as_str();
         let value = config.value.as_ref().map(|value| value.as_str()).unwrap_or_default();
