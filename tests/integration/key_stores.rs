@@ -226,6 +226,16 @@ fn a_running_listener_changes_only_its_stores_and_only_to_usable_ones() {
 }
 
 #[test]
+fn a_bad_key_store_file_does_not_keep_an_authority_trusted() {
+    let cluster = Cluster::new();
+    let node = cluster.start(1);
+    std::fs::copy(cluster.path("other.pem"), cluster.path("broker.pem")).unwrap();
+
+    alter(&node, 1, "listener.name.tls.ssl.truststore.location", &cluster.path("kept.pem")).unwrap();
+    eventually("it is out", || (cluster.who_gets_in(cluster.tls_ports[0]) == [true, false]).then_some(()));
+}
+
+#[test]
 fn a_dynamic_key_that_asks_for_certificates_is_enforced() {
     let cluster = Cluster { client_auth: "none", ..Cluster::new() };
     let port = cluster.tls_ports[0];

@@ -135,6 +135,15 @@ impl ServerTls {
         self.current.load_full().successor(Inputs::read(keys), Moment::Running).map(drop)
     }
 
+    /// As [`Self::check`], but with the key store that is in use. A bad file of it must not keep a client trusted.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    pub fn check_trust(&self, keys: Lookup<'_>) -> Result<(), TlsError> {
+        let current = self.current.load_full();
+        current.successor(Inputs::read(keys).with_keystore_of(&current.inputs), Moment::Running).map(drop)
+    }
+
     /// Verifies the certificates of a client that has come back by its ticket. Each such handshake gives it a new ticket,
     /// so it would outlast the end of a CA or of a revocation list.
     ///

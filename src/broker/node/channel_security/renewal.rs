@@ -96,7 +96,13 @@ impl KeyStores for ChannelSecurity {
             };
             if changed.iter().any(has_effect) {
                 let keys = Keys { stored, ..self.keys(&self.config, listener) };
-                tls.check(&|key| keys.get(key)).map_err(|error| format!("listener {listener}: {error}"))?;
+                let is_of_own_key =
+                    |name: &String| name.contains("ssl.keystore.") || name.ends_with("ssl.key.password");
+                let checked = match changed.iter().filter(|name| has_effect(name)).any(is_of_own_key) {
+                    true => tls.check(&|key| keys.get(key)),
+                    false => tls.check_trust(&|key| keys.get(key)),
+                };
+                checked.map_err(|error| format!("listener {listener}: {error}"))?;
             }
         }
         Ok(())
