@@ -1,7 +1,7 @@
 use super::broker::{broker_key, broker_keys, synonyms};
 use super::fixtures::{broker, map};
 use super::key::{DefaultValue, Value};
-use super::topic::{broker_synonyms, topic_key, topic_keys, validate_change, validate_overrides};
+use super::topic::{broker_synonyms, topic_key, topic_keys, validate_overrides};
 use super::*;
 
 fn refused(pairs: &[(&str, &str)], part: &str) {
@@ -295,7 +295,7 @@ fn a_topics_overrides_win() {
 fn an_old_conflict_does_not_keep_a_topic_from_raising_its_retention() {
     let broker = broker(&[("log.cleaner.min.compaction.lag.ms", "9")]).unwrap();
     let old = ("max.compaction.lag.ms", "8");
-    let passes = |pairs: &[(&str, &str)]| validate_change(&broker, &map(pairs), Some(&map(&[old]))).is_ok();
+    let passes = |pairs: &[(&str, &str)]| validate_overrides(&broker, &map(pairs), Some(&map(&[old]))).is_ok();
 
     assert!(passes(&[old, ("retention.ms", "-1")]));
     assert!(!passes(&[old, ("retention.ms", "soon")]));
@@ -306,7 +306,8 @@ fn an_old_conflict_does_not_keep_a_topic_from_raising_its_retention() {
 #[test]
 fn a_topics_overrides_are_checked() {
     let broker = broker(&[]).unwrap();
-    let check = |pairs: &[(&str, &str)]| validate_overrides(&broker, &map(pairs)).map_err(|error| error.to_string());
+    let check =
+        |pairs: &[(&str, &str)]| validate_overrides(&broker, &map(pairs), None).map_err(|error| error.to_string());
     assert_eq!(check(&[("retention.ms", "-1"), ("cleanup.policy", "")]), Ok(()));
     assert_eq!(check(&[("retention", "1")]), Err("Unknown topic config name: retention".into()));
     assert_eq!(

@@ -345,21 +345,12 @@ fn unknown(name: &str) -> ConfigError {
 
 /// Checks all overrides of a topic together with the broker's configuration (`LogConfig.validate`).
 ///
+/// A conflict may stay if the `existing` overrides have it too. A later change of the brokers can have caused it, and it
+/// must not keep a person from raising the retention.
+///
 /// # Errors
 /// [`ConfigError`] with a message for the client. The code is INVALID_CONFIG.
 pub fn validate_overrides<K: AsRef<str>, V: AsRef<str>>(
-    broker: &BrokerConfig,
-    overrides: &BTreeMap<K, V>,
-) -> Result<(), ConfigError> {
-    validate_change(broker, overrides, None)
-}
-
-/// As [`validate_overrides`], but a conflict may stay that the topic has already. A later change of the brokers can have
-/// caused it, and it must not keep a person from raising the retention.
-///
-/// # Errors
-/// As [`validate_overrides`].
-pub fn validate_change<K: AsRef<str>, V: AsRef<str>>(
     broker: &BrokerConfig,
     overrides: &BTreeMap<K, V>,
     existing: Option<&BTreeMap<K, V>>,

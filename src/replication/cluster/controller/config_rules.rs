@@ -11,7 +11,7 @@ use crate::config::broker::broker_key;
 use crate::config::client_metrics::{self, SubscriptionError, client_metrics_key};
 use crate::config::group::{self, group_key};
 use crate::config::key::{ConfigKey, DefaultValue, Kind};
-use crate::config::topic::{broker_synonyms, topic_key, topic_keys, validate_change};
+use crate::config::topic::{broker_synonyms, topic_key, topic_keys, validate_overrides};
 use crate::config::{BrokerConfig, ConfigError, remote_storage};
 use crate::types::BrokerId;
 
@@ -54,7 +54,7 @@ impl ConfigRules for TableRules {
         existing: Option<&Configs>,
     ) -> Result<(), ApiError> {
         match resource.kind {
-            ResourceKind::Topic => validate_change(&self.config, configs, existing)
+            ResourceKind::Topic => validate_overrides(&self.config, configs, existing)
                 .and_then(|()| remote_storage::validate(&self.config, configs, existing))
                 .map_err(|error| invalid(&error)),
             // As in Kafka, the broker that the change is for has already checked it.
