@@ -281,11 +281,11 @@ fn keeps_current_value(config: &BrokerConfig, wanted: &DeclaredTopic, key: &str)
 /// Whether a topic keeps fewer records, or fewer copies of them, with the configuration `after`.
 fn keeps_less(config: &BrokerConfig, image: &MetadataImage, after: &TopicConfig, before: &TopicConfig) -> bool {
     // Old timestamps of a producer let new records expire.
-    let has_arrival_times = |topic: &TopicConfig| topic.message_timestamp_type == TimestampType::LogAppendTime;
+    let uses_log_append_time = |topic: &TopicConfig| topic.message_timestamp_type == TimestampType::LogAppendTime;
     let keeps_last_copies = |topic: &TopicConfig| OutdatedReplicaPolicy::of(topic) == OutdatedReplicaPolicy::Wait;
 
     Policy::of(after, config, image).keeps_less_than(Policy::of(before, config, image))
-        || (has_arrival_times(before) && !has_arrival_times(after))
+        || (uses_log_append_time(before) && !uses_log_append_time(after))
         || after.message_timestamp_before_max_ms > before.message_timestamp_before_max_ms
         || after.flush_ms > before.flush_ms
         || after.flush_messages > before.flush_messages

@@ -301,7 +301,7 @@ impl TransactionCoordinator {
         self.markers.replicas.partition(self.markers.brokers.cluster.image().topic_id(topic)?, index)
     }
 
-    /// Stores that nobody knows the outcome. A repair needs a restart, so the memory is not enough.
+    /// Marks the transaction as in doubt. The mark is on disk, because a later repair restarts the broker.
     fn note_doubt(&self, open: &Open) {
         let Some(partition) = self.replica(&open.topic, open.partition) else { return };
         if !rows_of(&partition).is_ok_and(|noted| open.is_doubted_in(&noted)) {

@@ -107,7 +107,7 @@ impl DirectorySpace {
         (self.capacity_bytes.load(Ordering::Relaxed) / 100 * percent).saturating_sub(live_bytes)
     }
 
-    /// Whether it refuses some records, or all.
+    /// Whether it is so full that it takes no new replicas, or no records at all.
     pub fn needs_room(&self) -> bool {
         self.free_bytes_above(COPY_PERCENT).is_some() || matches!(self.store.health(), Health::LowSpace { .. })
     }
