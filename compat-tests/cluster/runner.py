@@ -75,7 +75,9 @@ def judge(test: Test) -> tuple[Outcome, str]:
     except BaseException as error:
         traceback.print_exc()
         outcome = Outcome.TIME_LIMIT if only_time_limits(error) else Outcome.FAILED
-        reason = str(error) or repr(error)
+        # CI may show only this line.
+        last = traceback.extract_tb(error.__traceback__)[-1]
+        reason = str(error) or f"{error!r} in {os.path.basename(last.filename)}:{last.lineno}: {last.line}"
     return (Outcome.FAILED, nodes.crashes[0]) if nodes.crashes else (outcome, reason)
 
 
