@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use super::metadata_notes::{self, Note, RETRY_AFTER, wait_for_change};
@@ -78,21 +78,24 @@ async fn report_resumptions(broker: &Broker) {
 
         if !unlocated.is_empty() {
             let mut located = Tails::new();
-            let mut has_failed = false;
+            let mut must_repeat = false;
             may_block(|| {
                 for (id, tail) in &unlocated {
                     match locate(broker, &seen, id, *tail) {
-                        Ok(found) => located.extend(found.map(|tail| (*id, tail))),
-                        Err(_) => has_failed = true,
+                        Ok(Some(tail)) => located.push((*id, tail)),
+                        // An elected broker may first copy from the bucket. No record tells when it begins to lead.
+                        Ok(None) => must_repeat |= seen.partition(id).is_some_and(|state| state.leader == broker.id),
+                        Err(_) => must_repeat = true,
                     }
                 }
             });
             if let Err(error) = broker.cluster.report_lost_tails(&located).await {
                 debug!(%error, "cannot report where logs went on after a loss");
-                has_failed = true;
+                must_repeat = true;
             }
-            if has_failed {
-                sleep(RETRY_AFTER).await;
+            if must_repeat {
+                // A change still ends the wait, so that one partition does not delay the reports of others.
+                let _ = timeout(RETRY_AFTER, wait_for_change(broker, &seen)).await;
                 continue;
             }
         }
@@ -112,6 +115,6 @@ fn locate(
     };
     let Some(partition) = broker.replicas.partition(id.topic_id, id.partition).filter(leads) else { return Ok(None) };
 
-    let Some((_, offset)) = partition.shared_epoch_end(image, tail.leader_epoch - 1)? else { return Ok(None) };
+    let Some(offset) = partition.resumed_at(image, tail.leader_epoch)? else { return Ok(None) };
     Ok(Some(LostTail { resumed_at: Some(offset), is_at_log_start: offset <= partition.start_offset(), ..tail }))
 }

@@ -333,8 +333,9 @@ impl ReplicaManager {
                 creating.wanted.archive = Some(Arc::clone(archive));
                 creating.wanted.archive_notes = notes;
             } else if let Some(partition) = self.partition(id.topic_id, id.partition) {
-                // The eviction must know that before it sees a later log start.
+                // The eviction must know of losses before it sees a later log start.
                 partition.set_rewound_in(image.rewound_in(id));
+                partition.set_lost_tails(image.lost_tails_of(id));
                 partition.set_archive(archive, notes, &self.archiving);
                 self.archiving.to_evict.add(*id);
             }

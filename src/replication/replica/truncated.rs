@@ -147,6 +147,10 @@ async fn write_tail(
         return Ok(());
     }
     let Some(log_dir) = log_dir_of(log) else { return Ok(()) };
+    // The report comes within a moment, and a saved log would stay until a person removes it.
+    if offsets.start == log.start_offset() && partition.awaits_loss_offset() {
+        return Err(LogError::Truncating(partition.id()));
+    }
 
     let topic = partition.topic();
     let index = partition.id().partition;

@@ -202,12 +202,14 @@ fn apply_topic(image: &mut MetadataImage, record: &Record, delta: &mut Delta) ->
             for id in partitions {
                 let leader_epoch = image.partition(id).ok_or_else(|| format!("no partition {id}"))?.leader_epoch;
                 image.note_lost_tail(*id, LostTail::before(leader_epoch));
+                delta.partition_changed(*id);
             }
         }
         Record::LostTailsReported { tails } => {
             for (id, tail) in tails {
                 image.partition(id).ok_or_else(|| format!("no partition {id}"))?;
                 image.note_lost_tail(*id, *tail);
+                delta.partition_changed(*id);
             }
         }
         Record::TopicDeleted { id } => {

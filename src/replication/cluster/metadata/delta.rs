@@ -17,7 +17,7 @@ pub struct Delta {
     pub topics_created: BTreeSet<Uuid>,
     /// Deleted topics with their last state.
     pub topics_deleted: BTreeMap<Uuid, Arc<Topic>>,
-    /// Partitions that were added to an existing topic, or whose replicas, ISR, leader or epochs changed.
+    /// Partitions that were added to an existing topic, or whose replicas, ISR, leader, epochs or losses changed.
     pub partitions: BTreeSet<TopicIdPartition>,
     /// Partitions whose archive changed. Their topic may be new, or deleted since.
     pub archives: BTreeSet<TopicIdPartition>,
@@ -124,6 +124,12 @@ impl Delta {
                 if before.partition(partition) != Some(state) {
                     delta.partition_changed(TopicIdPartition { topic_id: topic.id, partition });
                 }
+            }
+        }
+        // Each rewound partition has a lost tail.
+        for id in new.lost_tails.keys() {
+            if old.lost_tails_of(id) != new.lost_tails_of(id) || old.rewound_in(id) != new.rewound_in(id) {
+                delta.partition_changed(*id);
             }
         }
         for (resource, configs) in old.config_resources().chain(new.config_resources()) {

@@ -26,6 +26,12 @@ impl LostTail {
     pub(super) fn before(leader_epoch: LeaderEpoch) -> Self {
         Self { leader_epoch, resumed_at: None, is_at_log_start: false }
     }
+
+    /// Whether the record at this offset of a log from before the loss may be among the lost ones. A follower can reach
+    /// the new leader before that one has reported where it went on.
+    pub fn may_include(&self, offset: i64) -> bool {
+        self.resumed_at.is_none_or(|resumed_at| resumed_at <= offset)
+    }
 }
 
 impl MetadataImage {
@@ -99,6 +105,11 @@ impl MetadataImage {
     pub fn awaits_resumption(&self, id: &TopicIdPartition) -> bool {
         let Some(rewound_in) = self.rewound_in(id) else { return false };
         self.lowest_resumption(id, rewound_in..=LeaderEpoch::MAX).is_none()
+    }
+
+    /// Whether the log is only doubted, and no leader has reported where it went on. Mostly it has lost little or nothing.
+    pub fn awaits_loss_offset(&self, id: &TopicIdPartition) -> bool {
+        self.rewound_in(id).is_none() && self.last_resumed_loss(id) < self.last_lost_tail(id)
     }
 
     pub fn has_lost_tails(&self) -> bool {

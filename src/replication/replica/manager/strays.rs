@@ -45,7 +45,6 @@ use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
 use crate::bucket::BucketError;
 use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
-use crate::cluster::metadata::lost_tails::LostTail;
 use crate::replica::scrub::{Scrub, Scrubbed};
 use crate::store::{Durability, Health, LocalId, PartitionRow, StateRow, StoreError, Write};
 use crate::types::{BrokerId, TopicIdPartition};
@@ -436,8 +435,8 @@ impl ReplicaManager {
     pub(super) fn has_missed_rewind(&self, image: &MetadataImage, found: &Found) -> bool {
         let Some(topic) = image.topic_name(&found.row.id.topic_id) else { return false };
         let PartitionRow { id, local_id, log_start_offset, log_end_offset, .. } = found.row;
-        let is_within = |tail: &&LostTail| tail.resumed_at.is_some_and(|offset| offset < log_end_offset);
-        let doubted_in = image.lost_tails_of(&id).iter().rfind(is_within).map(|tail| tail.leader_epoch);
+        let doubted = image.lost_tails_of(&id).iter().rfind(|tail| tail.may_include(log_end_offset - 1));
+        let doubted_in = doubted.map(|tail| tail.leader_epoch);
         let Some(lost_in) = image.rewound_in(&id).max(doubted_in) else { return false };
         if log_start_offset == log_end_offset
             || (self.options.resolve_config)(image, topic).unclean_leader_election_enable

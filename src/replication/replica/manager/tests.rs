@@ -16,6 +16,7 @@ use uuid::Uuid;
 use super::{ReplicaManager, ReplicaOptions, submit_and_wait};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::format::FEATURE;
+use crate::cluster::metadata::lost_tails::LostTail;
 use crate::cluster::metadata::record::{BrokerState, NO_LEADER, PartitionState, Record};
 use crate::cluster::quorum::quorum_world::Quorum;
 use crate::cluster::{ConfigResource, Decision, Delta, MetadataImage};
@@ -170,6 +171,33 @@ async fn a_directory_delays_only_the_partitions_that_it_refuses() {
     assert!(world.is_served(refused) && world.replicas.uncreated().is_empty());
     let config = world.replicas.hosted(refused, 0).unwrap().config();
     assert_eq!(config.retention_ms, 8, "what changed while it could not be created holds");
+}
+
+#[tokio::test]
+async fn a_running_replica_hears_of_a_loss_and_of_its_offset_from_records_and_from_snapshots() {
+    for is_snapshot in [false, true] {
+        let mut world = World::new(1);
+        let id = TopicIdPartition { topic_id: Uuid::new_v4(), partition: 0 };
+        let state = PartitionState::new([2, BROKER].into_iter().collect(), [2].into_iter().collect()).unwrap();
+        let partitions = vec![PartitionState { leader_epoch: 3, ..state }];
+        world.follow(&[Record::TopicCreated { id: id.topic_id, name: "records".into(), partitions }]).await;
+        let partition = world.replicas.hosted(id.topic_id, 0).unwrap();
+
+        let above_this_log = LostTail { leader_epoch: 3, resumed_at: Some(5), is_at_log_start: false };
+        for (record, is_missed) in [
+            (Record::TailsDoubted { partitions: vec![id] }, true),
+            (Record::LostTailsReported { tails: vec![(id, above_this_log)] }, false),
+        ] {
+            if is_snapshot {
+                let before = world.image.clone();
+                world.miss(&[record]);
+                world.replicas.apply(&world.image, &Delta::between(&before, &world.image)).await;
+            } else {
+                world.follow(&[record]).await;
+            }
+            assert_eq!(partition.has_missed_loss(), is_missed, "from a snapshot: {is_snapshot}");
+        }
+    }
 }
 
 #[tokio::test]

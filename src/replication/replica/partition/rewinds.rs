@@ -84,6 +84,17 @@ impl Partition {
         Ok(Some((epoch, missed.map_or(end_offset, |offset| offset.max(self.start_offset()).min(end_offset)))))
     }
 
+    /// For a leader: where the log went on after the loss in this epoch. Its epochs forget that when the log start passes it.
+    pub fn resumed_at(&self, image: &MetadataImage, lost_in: LeaderEpoch) -> Result<Option<i64>, LogError> {
+        // A change of the leader sets both under this lock.
+        let own_start = {
+            let leadership = self.leadership.read();
+            (leadership.leader == self.broker_id).then(|| self.epoch_start_offset.load(Ordering::Acquire))
+        };
+        let shared_end = self.shared_epoch_end(image, lost_in - 1)?;
+        Ok(shared_end.zip(own_start).map(|((_, offset), own_start)| offset.min(own_start)))
+    }
+
     /// The leader of this epoch has all records of this log.
     pub(super) fn note_match(&self, leader_epoch: LeaderEpoch) {
         let before = self.matched_epoch.swap(leader_epoch, Ordering::Relaxed);
@@ -110,8 +121,8 @@ impl Partition {
         self.was_rewound_after(self.matched_epoch()) && self.was_rewound_after(self.read_matched_epoch().unwrap_or(0))
     }
 
-    /// As [`Self::has_missed_rewind`], but a power failure of the only replica in sync counts too, if the partition has
-    /// gone on below this log's end. That disk may have gone back far, for example to a snapshot.
+    /// As [`Self::has_missed_rewind`], but a power failure of the only replica in sync counts too, if the partition may
+    /// have gone on below this log's end. That disk may have gone back far, for example to a snapshot.
     pub(crate) fn has_missed_loss(&self) -> bool {
         self.has_missed_loss_at(i64::MAX)
     }
@@ -120,12 +131,19 @@ impl Partition {
     /// records from there on were discarded before.
     pub(crate) fn has_missed_loss_at(&self, cut: i64) -> bool {
         let last_offset = cut.min(self.log.end_offset() - 1);
-        let is_within = |tail: &&LostTail| tail.resumed_at.is_some_and(|offset| offset <= last_offset);
+        let is_within = |tail: &&LostTail| tail.may_include(last_offset);
         let lost_in = self.lost_tails.lock().iter().rfind(is_within).map_or(0, |tail| tail.leader_epoch);
         let is_missed = |matched_epoch: LeaderEpoch| lost_in > matched_epoch.max(0);
 
         self.has_missed_rewind()
             || (is_missed(self.matched_epoch()) && is_missed(self.read_matched_epoch().unwrap_or(0)))
+    }
+
+    /// Whether the leader's report of where it went on can still show that this log has missed no loss.
+    pub(in crate::replica) fn awaits_loss_offset(&self) -> bool {
+        let last = self.lost_tails.lock().last().copied();
+        let is_unmatched = |tail: &LostTail| tail.leader_epoch > self.read_matched_epoch().unwrap_or(0);
+        last.is_some_and(|tail| tail.resumed_at.is_none() && is_unmatched(&tail)) && !self.has_missed_rewind()
     }
 
     /// Below the archive's start, this log may have other records than those that were deleted. It must save them first.

@@ -363,6 +363,33 @@ async fn a_consumer_reads_everything_again_if_the_loss_of_its_epoch_is_forgotten
 }
 
 #[tokio::test]
+async fn a_loss_counts_as_missed_until_it_is_known_to_lie_above_this_log() {
+    let (_store, partition) = fixture();
+    partition.set_leadership(&led_by(ME, 0, 3, 3));
+    let _written = append(&partition).unwrap();
+    partition.log().flush().await.unwrap();
+
+    for (resumed_at, is_missed) in [(None, true), (Some(0), true), (Some(1), false)] {
+        partition.set_lost_tails(&[LostTail { leader_epoch: 2, resumed_at, is_at_log_start: false }]);
+        assert_eq!(partition.awaits_loss_offset(), resumed_at.is_none());
+        assert_eq!(partition.has_missed_loss(), is_missed, "resumed at {resumed_at:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_leader_knows_where_it_went_on_after_its_log_start_has_passed_that() {
+    let (_store, partition) = fixture();
+    for (leader_epoch, records) in [(0, 1), (2, 3)] {
+        partition.set_leadership(&led_by(ME, leader_epoch, 1, 1));
+        for _ in 0..records {
+            append(&partition).unwrap().done().await.unwrap();
+        }
+    }
+    partition.log().advance_start_offset(3, Reason::Retention).await.unwrap();
+    assert_eq!(partition.resumed_at(&MetadataImage::default(), 2), Ok(Some(1)));
+}
+
+#[tokio::test]
 async fn groups_go_back_to_what_is_written_and_not_to_what_is_queued() {
     let (store, partition) = fixture();
     partition.set_leadership(&led_by(ME, 0, 3, 3));

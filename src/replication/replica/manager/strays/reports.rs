@@ -58,7 +58,7 @@ impl ReplicaManager {
     }
 
     pub(super) fn report_missed_rewind(&self, image: &MetadataImage, id: &TopicIdPartition) {
-        if self.is_first_report(id) {
+        if !image.awaits_loss_offset(id) && self.is_first_report(id) {
             error!(
                 topic = topic_of(image, id),
                 topic_id = %id.topic_id,
