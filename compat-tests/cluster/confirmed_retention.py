@@ -3,6 +3,7 @@
 import pathlib
 import time
 
+from confluent_kafka import Producer
 from losses import RECORDS, create, read, write
 from nodes import Cluster, Node, eventually, pause, resume, tool
 from outcomes import NotRun
@@ -130,6 +131,20 @@ def test_a_broker_whose_clock_is_behind_dates_no_records_or_commits_back() -> No
         create(right, "__consumer_offsets", "1", "--config=cleanup.policy=compact")
         tool("consumer-groups", "--reset-offsets", "--group", "billing", "--topic", "records", "--to-earliest", "--execute", node=right)
         assert tool("get-offsets", "--topic", "__consumer_offsets", "--time", an_hour_ago_ms, node=right).strip().endswith(":0:0")
+
+        # A transaction's marker too: the partition would forget its producer.
+        producer = Producer({"bootstrap.servers": right.bootstrap, "transactional.id": "billing"})
+        producer.init_transactions(60)
+        producer.begin_transaction()
+        producer.produce("records", b"last")
+        producer.commit_transaction(60)
+
+        def ended_at_ms() -> int | None:
+            said = tool("transactions", "describe-producers", "--topic", "records", "--partition", 0, node=right)
+            rows = [line.split() for line in said.splitlines()[1:]]
+            return next((int(row[4]) for row in rows if row[2] != "-1"), None)
+
+        assert eventually("the marker is written", ended_at_ms)[0] > an_hour_ago_ms
 
 
 def test_retention_goes_on_quietly_while_one_voter_is_down() -> None:

@@ -61,7 +61,7 @@ use crate::replica::partition::Acks;
 use crate::replica::replicator::{Replicator, ReplicatorOptions};
 use crate::replica::{Partition, ReplicaManager, draining};
 use crate::store::sim::failing_reads;
-use crate::types::time::{Clock, SharedClock};
+use crate::types::time::{Clock, SharedClock, SystemClock};
 use crate::types::{BrokerId, TopicIdPartition, task};
 use faults::LATECOMER;
 use machine::Machine;

@@ -46,9 +46,9 @@ use crate::store::RecordStore;
 use crate::transaction::markers::Markers;
 use crate::transaction::state::{End, Partitions, Producer};
 use crate::transaction::{TransactionCoordinator, TransactionMetrics};
-use crate::types::Clock;
 use crate::types::budget::Budget;
 use crate::types::topic_name::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use crate::types::{Clock, SystemClock};
 
 const NODE: i32 = 1;
 const TOPIC: &str = "records";
@@ -399,7 +399,7 @@ async fn a_coordinator_epoch_that_never_was_keeps_no_transaction_open() {
         let marker =
             EndMarker { producer_id: producer.id, producer_epoch: producer.epoch, coordinator_epoch, committed: false };
         let end = TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false };
-        node.partition(0).append_marker(end, Acks::All).unwrap().done().await.unwrap();
+        node.partition(0).append_marker(end, Acks::All, SystemClock.wall_ms()).unwrap().done().await.unwrap();
         for _ in 0..3 {
             producer = node.transactions.end(&id, End { producer, commit: true, version: 2 }).await.unwrap();
             client.append(&id, producer, 0, (8, 0)).await.unwrap();

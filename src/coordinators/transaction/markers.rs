@@ -32,7 +32,7 @@ use crate::protocol::end_marker::EndMarker;
 use crate::replica::ReplicaManager;
 use crate::replica::partition::{Acks, ReplicaError};
 use crate::types::topic_name::GROUP_METADATA_TOPIC;
-use crate::types::{BrokerId, TopicIdPartition};
+use crate::types::{BrokerId, Clock, SystemClock, TopicIdPartition};
 
 /// Pause before the first new try. It doubles with each try.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
@@ -238,7 +238,8 @@ impl Markers {
             let led = self.replicas.hosted(topic_id, partition)?;
             let is_repeated = |state| shares_fate(&image, &self.replicas, state, &led);
             let acks = if end.repeated_by.is_some_and(is_repeated) { Acks::AllUnsynced } else { Acks::All };
-            led.append_marker(end, acks)?
+            let now_ms = self.brokers.cluster.record_time_ms(SystemClock.wall_ms());
+            led.append_marker(end, acks, now_ms)?
         };
         drop(image);
         Ok(written.done().await?)

@@ -200,7 +200,7 @@ async fn keep_undecided(
 
     match unreached.filter(|_| partition.elected_in().is_none()) {
         Some(broker) => Err(ArchiveError::Waits(format!(
-            "the bucket has lost offset {start}, and only broker {broker} may know how its transaction has ended. Start that broker, or unregister it"
+            "the bucket has lost offset {start}, and only broker {broker} may know how its transaction has ended. Start that broker, or unregister it with --force"
         ))),
         None => Ok(save_acknowledged(partition, start).await.map(drop)?),
     }
@@ -519,7 +519,7 @@ async fn end_decided(
         };
         let mut own = footer.aborted.iter().filter(|one| one.producer_id == marker.producer_id);
         let committed = !own.any(|one| (one.first_offset..one.last_offset).contains(&first_offset));
-        let now_ms = archiver.clock.wall_ms();
+        let now_ms = archiver.record_time_ms();
         let mut batch = EndMarker { committed, ..marker }.encode(now_ms).map_err(LogError::from)?;
         stamp(&mut batch, log.next_offset(), leader_epoch, TimestampType::CreateTime, now_ms)
             .map_err(LogError::from)?;

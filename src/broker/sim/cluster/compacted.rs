@@ -142,7 +142,7 @@ impl History {
 
         self.acknowledged.end_transaction(producer_id, committed);
         let end = TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false };
-        self.append(|leader| leader.append_marker(end, Acks::All)).await;
+        self.append(|leader| leader.append_marker(end, Acks::All, SystemClock.wall_ms())).await;
     }
 
     /// One pass, under the rules of `replica/compactor.rs`.

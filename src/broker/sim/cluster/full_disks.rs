@@ -49,7 +49,7 @@ impl World {
         let end = TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false };
         loop {
             for (.., hosted) in self.hosted().into_iter().filter(|(_, number, _)| *number == partition) {
-                let Ok(wait) = hosted.append_marker(end, Acks::All) else { continue };
+                let Ok(wait) = hosted.append_marker(end, Acks::All, SystemClock.wall_ms()) else { continue };
                 if matches!(timeout(Duration::from_secs(5), wait.done()).await, Ok(Ok(()))) {
                     return;
                 }

@@ -79,7 +79,7 @@ fn begin_markers(world: &World, committed: bool) {
     for producer_id in 0..20 {
         let marker = EndMarker { producer_id, producer_epoch: 0, coordinator_epoch: 0, committed };
         let end = TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false };
-        drop(replica(world, roles(world)[0]).append_marker(end, Acks::All).expect("appended"));
+        drop(replica(world, roles(world)[0]).append_marker(end, Acks::All, SystemClock.wall_ms()).expect("appended"));
     }
     world.settle();
 }

@@ -8,7 +8,6 @@ use crate::log::append::{BatchInfo, TransactionEnd};
 use crate::log::producers::{AppendOrigin, ProducerError};
 use crate::protocol::record_batch::BatchView;
 use crate::replica::waiters::OffsetWait;
-use crate::types::time::{Clock, SystemClock};
 
 impl Partition {
     /// The first offset of a transaction that is open, or whose marker is not committed yet. Without one, the high watermark. May block for an index read.
@@ -58,8 +57,8 @@ impl Partition {
 
     /// Ends a producer's transaction in this partition, as its leader. The marker gets its offset at once. It counts when the returned future has completed.
     /// A repeated marker does no harm.
-    pub fn append_marker(&self, end: TransactionEnd, acks: Acks) -> Result<OffsetWait, ReplicaError> {
-        let records = end.marker.encode(SystemClock.wall_ms()).map_err(LogError::from)?;
+    pub fn append_marker(&self, end: TransactionEnd, acks: Acks, now_ms: i64) -> Result<OffsetWait, ReplicaError> {
+        let records = end.marker.encode(now_ms).map_err(LogError::from)?;
         let header = BatchView::parse(&records).map_err(LogError::from)?.header;
         let batch = BatchInfo { ends: Some(end), ..BatchInfo::new(0, &header, None) };
         let (_, wait) = self.append(records, &[batch], AppendOrigin::Coordinator, acks, -1, None)?;
@@ -76,6 +75,7 @@ mod tests {
     use crate::protocol::batch_builder::BatchBuilder;
     use crate::protocol::end_marker::EndMarker;
     use crate::protocol::record_batch::NO_SEQUENCE;
+    use crate::types::time::{Clock, SystemClock};
 
     /// Appends a batch of two records. Returns its first offset.
     async fn append(
@@ -108,7 +108,7 @@ mod tests {
 
     async fn write_marker(partition: &Partition, marker: &EndMarker, version_2: bool) -> Result<(), ReplicaError> {
         let end = TransactionEnd { marker: *marker, version_2, repeated_by: None, is_manual: false };
-        partition.append_marker(end, Acks::All)?.done().await
+        partition.append_marker(end, Acks::All, SystemClock.wall_ms())?.done().await
     }
 
     fn marker(producer_id: i64, producer_epoch: i16, committed: bool) -> EndMarker {
@@ -187,7 +187,7 @@ mod tests {
         }
 
         let end = TransactionEnd { marker: marker(7, 0, true), version_2: false, repeated_by: None, is_manual: true };
-        partition.append_marker(end, Acks::All).unwrap().done().await.unwrap();
+        partition.append_marker(end, Acks::All, SystemClock.wall_ms()).unwrap().done().await.unwrap();
         write_marker(&partition, &marker(8, 1, true), true).await.unwrap();
         write_marker(&partition, &marker(9, 0, true), false).await.unwrap();
         assert_eq!(ends(&partition), (9, 9));
@@ -202,7 +202,7 @@ mod tests {
         append(&partition, (7, 0, 0), Some(guard), AppendOrigin::Client).await.unwrap();
         partition.set_leadership(&led_by(ME, 0, 3, 3));
         let end = TransactionEnd { marker: marker(7, 0, true), version_2: false, repeated_by: None, is_manual: false };
-        let _not_committed = partition.append_marker(end, Acks::All).unwrap();
+        let _not_committed = partition.append_marker(end, Acks::All, SystemClock.wall_ms()).unwrap();
         settle(&*store);
         assert_eq!(ends(&partition), (0, 2));
         let partition = open(&store);

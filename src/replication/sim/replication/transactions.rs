@@ -11,6 +11,7 @@ use crate::log::LogError;
 use crate::log::append::TransactionEnd;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::end_marker::EndMarker;
+use crate::types::time::{Clock, SystemClock};
 
 pub struct Producer {
     id: i64,
@@ -98,7 +99,7 @@ impl World {
                 producer = producer.next(committed);
             } else if producer.marker.is_none() {
                 let end = producer.end(committed);
-                match partition.append_marker(end, Acks::All) {
+                match partition.append_marker(end, Acks::All, SystemClock.wall_ms()) {
                     Ok(wait) => producer.marker = Some(Box::pin(wait.done())),
                     Err(ReplicaError::Log(LogError::Producer(error))) => {
                         panic!("{id} never ends a transaction: {error}: {:#?}", self.trace)
@@ -128,7 +129,7 @@ impl World {
             }
         }
         if let Some(end) = producer.last_end.filter(|end| end.version_2 && self.random.once_in(6)) {
-            let appended = partition.append_marker(end, Acks::All).is_ok();
+            let appended = partition.append_marker(end, Acks::All, SystemClock.wall_ms()).is_ok();
             self.note(format!("{id} gets {:?} late, and accepts it: {appended}", end.marker));
         }
         let is_same = |late: &mut (Arc<Partition>, _, _)| Arc::ptr_eq(&late.0, &partition);
