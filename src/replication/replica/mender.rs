@@ -200,6 +200,8 @@ struct Attempt<'a> {
     follows_leader: bool,
     /// This log has no epochs, and the fetcher has not compared it yet. So the leader's old messages may be refused.
     awaits_proof: bool,
+    /// Whether a replica has answered with records that cannot be placed while nobody leads.
+    awaits_election: bool,
     /// Whether offsets without records are normal in this log.
     is_compacted: bool,
     /// Below this offset, each run gets a patch of its own, so that a lost run holds up no other.
@@ -239,6 +241,7 @@ impl<'a> Attempt<'a> {
             connections,
             follows_leader,
             awaits_proof: false,
+            awaits_election: false,
             is_compacted,
             singly_below,
             to_follow: Vec::new(),
@@ -362,6 +365,9 @@ impl<'a> Attempt<'a> {
             match (outcome, damage) {
                 (Outcome::Lost, Some(error)) => {
                     error!(%topic, partition = index, from, to, %error, "no replica has these damaged records; to go on without them, stop one of the brokers and run `ottla store repair`");
+                }
+                (Outcome::Hole, _) if self.awaits_election => {
+                    warn!(%topic, partition = index, from, to, "records are missing, and those of another replica can be copied only when the partition has a leader. If it gets none although all replicas run, `ottla leader-election --election-type unclean` elects the longest log");
                 }
                 (Outcome::Hole, _) => {
                     warn!(%topic, partition = index, from, to, replicas = ?self.others, "records are missing, and a replica or the bucket that may have them does not answer; consumers wait there. Bring it back, or run `ottla cluster unregister --force` for a broker that is gone for good");
@@ -614,11 +620,12 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Whether old messages that a patch has refused may be accepted once the two logs are compared. A damaged leader
-    /// does not wait for that, because the follower's comparison waits for its repair.
+    /// Whether records that a patch has refused for lack of an epoch may be accepted once the two logs are compared. That
+    /// needs a leader. A damaged log does not wait for it, because the follower's comparison waits for its repair.
     fn may_accept_later(&self, patch: &Patch, offset: i64) -> Result<bool, LogError> {
-        let awaits_follower = self.leads() && patch.source == Source::Uncompared && patch.damage.is_none();
-        Ok(self.awaits_proof || (awaits_follower && self.partition.log().epoch_at(offset)?.is_none()))
+        let may_be_compared = self.leads() || !self.state.has_leader();
+        let awaits_comparison = may_be_compared && patch.source == Source::Uncompared && patch.damage.is_none();
+        Ok(self.awaits_proof || (awaits_comparison && self.partition.log().epoch_at(offset)?.is_none()))
     }
 
     /// Adds what one replica has to the patch.
@@ -667,6 +674,7 @@ impl<'a> Attempt<'a> {
                 return Ok(Answer::Silent);
             }
             if added.differs && self.may_accept_later(patch, from)? {
+                self.awaits_election |= !self.state.has_leader();
                 return Ok(Answer::Silent);
             }
             if added.has_undecided || (added.differs && patch.source != Source::Leader) {
