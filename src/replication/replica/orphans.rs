@@ -42,7 +42,12 @@ pub(super) async fn tell(replicator: &Replicator) {
             continue;
         }
         seen = Some((image.offset(), now));
-        let read = ends(replicas, &image);
+        let orphans: Vec<_> = own_orphans(replicas, &image).collect();
+        // A former replica that this image gives back may not be open yet. It would pass for one that has nothing.
+        if orphans.iter().any(|(id, _)| replicas.partition(id.topic_id, id.partition).is_none()) {
+            cluster.wait_published(image.offset()).await;
+        }
+        let read = ends(replicas, &image, orphans);
         // The quorum waits for a log that cannot be read, so the next round tries again.
         is_quiet = read.is_empty();
         let ends: Vec<_> = read.into_iter().flatten().collect();
@@ -59,13 +64,23 @@ pub(super) async fn tell(replicator: &Replicator) {
     }
 }
 
-/// `None` for a log that cannot be read now.
-fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<Option<(ReplicaEnd, Tail)>> {
-    let orphans = image.topics().flat_map(|topic| {
+fn own_orphans(
+    replicas: &ReplicaManager,
+    image: &MetadataImage,
+) -> impl Iterator<Item = (TopicIdPartition, LeaderEpoch)> {
+    image.topics().flat_map(|topic| {
         let states = (0..).zip(&topic.partitions);
         let own = states.filter(|(_, state)| !state.has_leader() && state.replicas.contains(&replicas.broker_id()));
         own.map(|(partition, state)| (TopicIdPartition { topic_id: topic.id, partition }, state.leader_epoch))
-    });
+    })
+}
+
+/// `None` for a log that cannot be read now.
+fn ends(
+    replicas: &ReplicaManager,
+    image: &MetadataImage,
+    orphans: Vec<(TopicIdPartition, LeaderEpoch)>,
+) -> Vec<Option<(ReplicaEnd, Tail)>> {
     let has_offline_directory = replicas.stores().iter().any(|store| store.offline().is_some());
     let end = |(id, leader_epoch): (TopicIdPartition, LeaderEpoch)| {
         let partition = replicas.partition(id.topic_id, id.partition);
@@ -88,7 +103,7 @@ fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<Option<(Replica
         };
         Some((ReplicaEnd { id, leader_epoch, last, is_synced, gap, committed }, tail))
     };
-    orphans.map(end).collect()
+    orphans.into_iter().map(end).collect()
 }
 
 /// The epoch of the last record, and the offset after it.

@@ -81,3 +81,28 @@ impl World {
         self.note_leaders();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unclean_election_waits_for_a_replica_that_is_starting_but_not_for_one_that_is_down() {
+    let mut world = World::new(1).await;
+    world.heal().await;
+    for id in BROKERS {
+        world.kill(id).await;
+    }
+    world.machines.lock().values_mut().for_each(Machine::lose_power);
+    world.start(1).await;
+    world.start(2).await;
+    sleep(Duration::from_secs(15)).await;
+
+    let waits = async || {
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
+        world.quorum.leader().await.ends_of_orphans(|_| true, deadline).await;
+        tokio::time::Instant::now() >= deadline
+    };
+    assert!(!waits().await);
+
+    // It takes part in the quorum, and has not registered as a broker yet.
+    world.quorum.up(3).await;
+    sleep(Duration::from_secs(5)).await;
+    assert!(waits().await);
+}

@@ -1,6 +1,7 @@
 //! Partitions that nobody leads: brokers tell the quorum's leader what they have of them, so that the one with most can lead ([`crate::cluster::decide::log_ends`]). That is kept in
 //! memory only. The next leader of the quorum is told again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -10,6 +11,7 @@ use crate::cluster::decide::brokers::check_epoch;
 use crate::cluster::decide::log_ends::{LogEnds, ReplicaEnd};
 use crate::cluster::decide::tails::Tail;
 use crate::cluster::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
+use crate::cluster::voter::Voter;
 use crate::cluster::{ApiError, Cluster, ClusterError, MetadataImage, Part, Topic};
 use crate::types::BrokerId;
 
@@ -62,10 +64,24 @@ impl Orphans {
     }
 }
 
+impl Voter {
+    /// The brokers that run, but are not let in yet. People start a broker for its records, and go on at once.
+    pub(in crate::cluster) fn starting_brokers(&self, image: &MetadataImage) -> BTreeSet<BrokerId> {
+        let inactive = image.brokers().filter(|broker| !broker.is_active()).map(|broker| broker.id);
+        inactive.filter(|id| *id == self.node_id() || self.contacts().is_speaking(*id)).collect()
+    }
+}
+
+/// Whether one of these brokers has a replica of a partition without a leader.
+fn has_orphan_on(topic: &Topic, brokers: &BTreeSet<BrokerId>) -> bool {
+    let mut orphans = topic.partitions.iter().filter(|state| !state.has_leader());
+    !brokers.is_empty() && orphans.any(|state| state.replicas.iter().any(|id| brokers.contains(id)))
+}
+
 impl Cluster {
     /// What brokers have of partitions that nobody leads, if this node leads the quorum.
     ///
-    /// A broker that has just started may need long to tell, and have most records. So this waits until `deadline`,
+    /// A broker that is starting may need long to tell, and have most records. So this waits until `deadline`,
     /// unless it may run an older version.
     pub async fn ends_of_orphans(&self, concerns: impl Fn(&Topic) -> bool, deadline: Instant) -> Arc<LogEnds> {
         while let Part::Voter(voter) = self.part()
@@ -73,9 +89,13 @@ impl Cluster {
         {
             let told = voter.orphans.settled(|| self.image(), |_, topic| concerns(topic)).await;
             let image = self.image();
-            if Instant::now() >= deadline || !image.elects_only_with_proof() || !told.is_awaited(&image, &concerns) {
+            let starting = voter.starting_brokers(&image);
+            let is_awaited = told.is_awaited(&image, &concerns)
+                || image.topics().any(|topic| has_orphan_on(topic, &starting) && concerns(topic));
+            if Instant::now() >= deadline || !image.elects_only_with_proof() || !is_awaited {
                 return told;
             }
+            sleep(PAUSE).await;
         }
         Arc::default()
     }

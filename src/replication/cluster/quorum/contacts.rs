@@ -330,6 +330,16 @@ impl Contacts {
             || speaker.is_some_and(|(incarnation, _)| pulses().all(|pulse| pulse.incarnation != *incarnation))
     }
 
+    /// As [`Self::seems_to_run`], but not for a node that is paused or cut off.
+    pub fn is_speaking(&self, node: BrokerId) -> bool {
+        let heard_at = {
+            let state = self.state.lock();
+            let answers = state.answers.iter().filter(|(member, _)| member.node_id == node).map(|(_, (at, _))| *at);
+            answers.chain(state.speakers.get(&node).map(|(_, at)| *at)).max()
+        };
+        heard_at.is_some_and(|at| at.elapsed() < ALIVE) && self.seems_to_run(node)
+    }
+
     /// The end of a node's last process. `None` if one is alive, or if this node never saw a pulse.
     pub fn end_of_node(&self, node: BrokerId) -> Option<End> {
         let state = self.state.lock();
