@@ -115,10 +115,13 @@ def test_a_removal_does_not_wait_for_the_delay_of_a_second_copy() -> None:
         assert read(controller, "records", "before") == RECORDS
 
 
-@Schedule(seconds=10)
+@Schedule(seconds=20)
 def test_a_dead_nodes_partition_goes_on_from_a_former_replica() -> None:
-    with Cluster(voters=1, outside=2) as cluster:
-        controller, dead, former = cluster.nodes.values()
+    cluster = Cluster(voters=1, outside=2, log_dirs=2)
+    controller, dead, former = cluster.nodes.values()
+    without_replicas, with_replica = log_dirs(former)
+    former.settings["cordoned.log.dirs"] = str(without_replicas)
+    with cluster:
         create(controller, "records", "3:2")
         write(controller, "records", "before")
         assert former.stop() == 0
@@ -127,13 +130,23 @@ def test_a_dead_nodes_partition_goes_on_from_a_former_replica() -> None:
         write(controller, "records", "after")
         dead.kill()
         until_down(controller, dead)
+
+        unmounted = with_replica.rename(with_replica.with_name("unmounted"))
+        with_replica.touch()
         cluster.restart(former)
 
-        def dry_run() -> str:
-            return tool("nodes", "remove", 2, "--lose-records", "--dry-run", node=controller)
+        def remove(*options: str) -> str:
+            return tool("nodes", "remove", 2, "--lose-records", *options, node=controller, check=False)
 
-        eventually("the former replica is reported", lambda: "will go on from former replicas" in dry_run(), 30)
-        tool("nodes", "remove", 2, "--lose-records", "--wait", node=controller)
+        said = remove()
+        assert "Broker 3 has not reported" in said, said
+        assert former.stop() == 0
+        with_replica.unlink()
+        unmounted.rename(with_replica)
+        cluster.restart(former)
+
+        said = remove("--wait")
+        assert "will go on from former replicas" in said, said
         until_described(controller, r"\tLeader: 3\t")
         write(controller, "records", "later")
         assert [read(controller, "records", name) for name in ("before", "after", "later")] == [RECORDS, 0, RECORDS]

@@ -10,6 +10,7 @@ use super::decide::nodes;
 use super::decide::placement::is_cordoned;
 use super::decide::plan::{Facts, plan, summary};
 use super::decide::restarts::{self, QuorumView};
+use super::decide::strays::StrayReports;
 use super::metadata::balance::NodeMark;
 use super::voter::Voter;
 use super::{Cluster, ClusterError, Decision, MetadataImage};
@@ -31,16 +32,24 @@ fn default_min_in_sync(config: &BrokerConfig) -> usize {
 
 impl Voter {
     async fn await_reports(&self, patience: Duration) {
+        self.observe_until(patience, |_| self.observations.lock().has_all_reports()).await;
+    }
+
+    async fn observe_until(&self, patience: Duration, has_all: impl Fn(&MetadataImage) -> bool) {
         let deadline = Instant::now() + patience;
         loop {
             let image = self.image();
             self.observations.lock().note_brokers(&image);
-            let has_all = self.observations.lock().has_all_reports();
-            if has_all || !image.can_balance() || Instant::now() >= deadline {
+            if has_all(&image) || !image.can_balance() || Instant::now() >= deadline {
                 return;
             }
             sleep(REPORT_CHECK).await;
         }
+    }
+
+    fn stray_reports(&self, image: &MetadataImage) -> StrayReports {
+        let starting = self.starting_brokers(image);
+        StrayReports { starting, ..self.observations.lock().stray_reports(image) }
     }
 }
 
@@ -107,11 +116,17 @@ impl Cluster {
         if has_plan {
             voter.await_reports(REPORT_PATIENCE).await;
         }
+        if let NodesChange::Remove { consent, .. } | NodesChange::Resize { consent, .. } = change
+            && consent.lose_records
+            && voter.image().topics().flat_map(|topic| &topic.partitions).any(|state| !state.has_leader())
+        {
+            voter.observe_until(DECISION_PATIENCE, |image| voter.stray_reports(image).silent(image).is_empty()).await;
+        }
 
         let image = voter.image();
         let quorum = voter.quorum_view(config);
         let min_in_sync = default_min_in_sync(config);
-        let reports = voter.observations.lock().stray_reports(&image);
+        let reports = voter.stray_reports(&image);
         let trial = nodes::change(&image, &quorum, &reports, &change, min_in_sync);
         let mut preview = match has_plan {
             true => may_block(|| nodes::preview(&image, &voter.facts(&image, config), trial, bytes_per_s(config))),

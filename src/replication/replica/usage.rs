@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use super::{Partition, ReplicaManager};
@@ -18,7 +18,7 @@ use crate::cluster::decide::strays;
 use crate::config::BrokerConfig;
 use crate::protocol::nodes::DiskUse;
 use crate::store::Health;
-use last_copies::Searches;
+use last_copies::{Searches, active_brokers};
 
 /// While replicas move, people watch the progress.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,6 +27,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const FEW_PARTITIONS: usize = 1000;
 /// A broker whose disks have shown no space this long after its start has none. Its replicas must still be able to leave.
 const MEASURED_WITHIN: Duration = Duration::from_secs(30);
+/// The planner needs the report most when a disk hangs.
+const APPLIED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Runs until it is dropped.
 pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config: Arc<ArcSwap<BrokerConfig>>) {
@@ -39,7 +41,8 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
 
         let image = cluster.image();
         // A controller forgets the reports when it or this broker has been away.
-        let active_brokers = image.brokers().filter(|broker| broker.is_active()).count();
+        let active_brokers = active_brokers(&image);
+        let has_others = active_brokers.len() > 1;
         // It must hear of damage at once, because it refuses to unregister the last intact copy.
         let gaps = replicas.pending_changes.gaps.load(Ordering::Acquire);
         let situation = Some((cluster.leader(), active_brokers, gaps));
@@ -49,7 +52,7 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
         }
 
         let is_emptied = strays::is_emptied(&image, cluster.node_id());
-        let is_cheap = active_brokers > 1 && image.partition_count() <= FEW_PARTITIONS;
+        let is_cheap = has_others && image.partition_count() <= FEW_PARTITIONS;
         let is_busy = image.balancer_moves().next().is_some() || is_cheap || is_emptied;
         if !is_busy && reported_in == situation && reported_at.elapsed() < IDLE_INTERVAL {
             continue;
@@ -58,11 +61,10 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
         let space_bytes = replicas.archiving().space_bytes().or((began.elapsed() > MEASURED_WITHIN).then_some(0));
         let Some(space_bytes) = space_bytes else { continue };
         let mut usage = measure(&replicas, &config.load_full(), space_bytes);
-        if is_emptied {
-            // Until then, the replicas that have just left may not be strays yet.
-            cluster.wait_published(image.offset()).await;
+        // Until then, the replicas that have just left may not be strays yet.
+        if timeout(APPLIED_WITHIN, cluster.wait_published(image.offset())).await.is_ok() {
+            usage.strays = searches.report(&replicas, &image, cluster.node_id(), is_emptied).await;
         }
-        usage.strays = searches.report(&replicas, &image, cluster.node_id(), is_emptied).await;
         match cluster.report_usage(usage).await {
             Ok(()) => {
                 reported_at = Instant::now();
@@ -87,12 +89,15 @@ fn measure(replicas: &ReplicaManager, config: &BrokerConfig, space_bytes: u64) -
 
     let mut sizes = Vec::new();
     let mut damaged = BTreeSet::new();
+    let mut with_lost_objects = BTreeSet::new();
     let mut evictable_bytes = 0;
     for partition in replicas.partitions() {
         let local_bytes = partition.log().size_bytes();
         let bytes = kept_bytes(&partition);
         evictable_bytes += local_bytes.saturating_sub(bytes);
         damaged.extend(partition.awaits_records().then(|| partition.id()));
+        let is_object_lost = partition.is_suspect(partition.start_offset()..partition.log().start_offset());
+        with_lost_objects.extend(is_object_lost.then(|| partition.id()));
         if bytes > 0 {
             sizes.push((partition.id(), bytes));
         }
@@ -112,5 +117,5 @@ fn measure(replicas: &ReplicaManager, config: &BrokerConfig, space_bytes: u64) -
         .iter()
         .filter(|one| one.store.health() == Health::Writable && !config.is_cordoned(one.store.path()));
     let room_bytes = open.map(|one| one.room_bytes_below(FULL_PERCENT) + evictable_bytes).max();
-    Usage { disk, room_bytes, sizes, damaged, has_bucket: replicas.bucket().is_some(), strays: None }
+    Usage { disk, room_bytes, sizes, damaged, with_lost_objects, has_bucket: replicas.bucket().is_some(), strays: None }
 }

@@ -16,8 +16,8 @@ use crate::types::BrokerId;
 /// Brokers report at least every 10 s.
 const REPORT_COUNTS_FOR: Duration = Duration::from_secs(60);
 
-/// For a report without findings. A leaving broker without replicas reports every second.
-const STRAY_REPORT_COUNTS_FOR: Duration = Duration::from_secs(5);
+/// For a report without findings from a leaving broker without replicas. That one reports every second.
+const LAST_CHECK_COUNTS_FOR: Duration = Duration::from_secs(5);
 
 /// Nodes often come in groups. To spread the load after the first of them would copy replicas twice.
 const SETTLES_AFTER: Duration = Duration::from_secs(5);
@@ -53,7 +53,7 @@ impl Observations {
             self.without_room_since.entry(id).or_insert_with(Instant::now);
         }
         let usage = Arc::new(usage);
-        if usage.damaged.is_empty() {
+        if usage.damaged.is_empty() && usage.with_lost_objects.is_empty() {
             self.with_damage.remove(&id);
         } else {
             self.with_damage.insert(id, Arc::clone(&usage));
@@ -68,8 +68,10 @@ impl Observations {
         self.with_damage.retain(|id, _| image.broker(*id).is_some());
         // Findings stay while their broker is down: the metadata keep only that there are some.
         self.strays.retain(|id, (at, report)| {
-            let is_cancelled = report.is_emptied && !strays::is_emptied(image, *id);
-            let is_fresh = at.elapsed() < STRAY_REPORT_COUNTS_FOR && !is_cancelled;
+            let is_fresh = match report.is_emptied {
+                true => at.elapsed() < LAST_CHECK_COUNTS_FOR && strays::is_emptied(image, *id),
+                false => at.elapsed() < REPORT_COUNTS_FOR && image.is_active(*id),
+            };
             image.broker(*id).is_some() && (report.has_findings() || is_fresh)
         });
 
@@ -90,6 +92,7 @@ impl Observations {
         StrayReports {
             by_broker: self.strays.iter().map(|(id, (_, report))| (*id, Arc::clone(report))).collect(),
             long_down: marked.filter(|id| self.is_down_for(*id, strays::RESTART_PATIENCE)).collect(),
+            starting: BTreeSet::new(),
         }
     }
 

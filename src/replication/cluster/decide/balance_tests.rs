@@ -119,13 +119,20 @@ impl Model {
 
         let clean = self.image.brokers().map(|one| (one.id, self.report(one.id, &[])));
         let by_broker = clean.chain(self.strays.clone()).map(|(id, report)| (id, Arc::new(report))).collect();
-        let strays = StrayReports { by_broker, long_down: self.dead.clone() };
+        let strays = StrayReports { by_broker, long_down: self.dead.clone(), ..StrayReports::default() };
         Facts { usage, dead: self.dead.clone(), strays }
     }
 
     fn report(&self, id: BrokerId, doubts: &[(TopicIdPartition, Doubt)]) -> StrayReport {
         let broker_epoch = self.image.broker(id).unwrap().epoch;
-        StrayReport { broker_epoch, is_emptied: true, doubts: doubts.to_vec(), ..StrayReport::default() }
+        let former_replicas = doubts.iter().map(|(id, _)| *id).collect();
+        StrayReport {
+            broker_epoch,
+            is_emptied: true,
+            doubts: doubts.to_vec(),
+            former_replicas,
+            ..StrayReport::default()
+        }
     }
 
     fn plan(&self) -> Plan {

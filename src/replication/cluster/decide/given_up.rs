@@ -16,13 +16,13 @@ use crate::cluster::metadata::record::{PartitionState, Record, Replicas};
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// Gives other brokers to the partitions that `leaving` leaves without a replica. This happens only at the moment of
-/// the command: a leaving node that fails later must not cost records that nobody was told about.
+/// the command: a leaving node that fails later must not cost records that nobody was told about. The error is a refusal.
 pub(super) fn replace_replicas(
     image: &MetadataImage,
     reports: &StrayReports,
     leaving: &BTreeSet<BrokerId>,
     warnings: &mut Vec<String>,
-) -> Vec<Record> {
+) -> Result<Vec<Record>, String> {
     let usable = usable_brokers(image).into_iter().map(|broker| broker.id);
     let mut targets: Vec<BrokerId> = usable.filter(|id| image.is_active(*id) && !leaving.contains(id)).collect();
     let holders = reports.holders(image);
@@ -47,10 +47,21 @@ pub(super) fn replace_replicas(
         }
         targets.rotate_left(1);
     }
+    let silent = reports.silent(image).into_iter().find(|id| !leaving.contains(id) || image.is_active(*id));
+    if let Some(silent) = silent.filter(|_| !records.is_empty()) {
+        return Err(format!(
+            "Broker {silent} has not reported whether it has a former replica of {} or not. Try again. If that stays, one of its log directories is offline, hangs or cannot be read: repair it, restart the broker without it, or stop the broker.",
+            name_partitions(image, &[emptied, rewound].concat())
+        ));
+    }
     records.extend(rewinds::after_changes(image, &records, |_| false));
 
     if !emptied.is_empty() {
         warnings.push(format!("{} will lose all records that are not in a bucket.", name_partitions(image, &emptied)));
+        let down = image.brokers().filter(|broker| !broker.is_active() && !leaving.contains(&broker.id));
+        warnings.extend(
+            down.map(|broker| format!("Broker {} is down, so a former replica on it cannot be used.", broker.id)),
+        );
     }
     if !rewound.is_empty() {
         warnings.push(format!(
@@ -60,7 +71,7 @@ pub(super) fn replace_replicas(
         // The election cannot tell: it compares only the logs that are left.
         records.push(Record::LogsRewound { partitions: rewound });
     }
-    records
+    Ok(records)
 }
 
 fn is_given_up(image: &MetadataImage, leaving: &BTreeSet<BrokerId>, state: &PartitionState) -> bool {

@@ -246,7 +246,7 @@ fn remove(
         records.extend(remember_factors(image, image.brokers().filter(|broker| stays(broker.id)).count()));
     }
     if consent.lose_records {
-        records.extend(given_up::replace_replicas(image, reports, ids, warnings));
+        records.extend(given_up::replace_replicas(image, reports, ids, warnings)?);
     }
     Ok(records)
 }

@@ -41,6 +41,8 @@ pub struct Usage {
     pub sizes: Vec<(TopicIdPartition, u64)>,
     /// Replicas that wait for records from other replicas.
     pub damaged: BTreeSet<TopicIdPartition>,
+    /// Partitions of which the bucket may have lost records that this broker has evicted.
+    pub with_lost_objects: BTreeSet<TopicIdPartition>,
     /// Whether it has `ottla.bucket.url`.
     pub has_bucket: bool,
     /// `None` if it cannot tell. What it has reported before then still counts.

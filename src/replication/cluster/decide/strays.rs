@@ -50,6 +50,10 @@ pub struct StrayReport {
     pub is_emptied: bool,
     /// Without the strays whose records have another copy, or are deleted.
     pub doubts: Vec<(TopicIdPartition, Doubt)>,
+    /// All strays that have records. Their other copy may have failed since the search.
+    pub former_replicas: Vec<TopicIdPartition>,
+    /// The active brokers in the metadata that it had applied. A move to one of them may have left a stray since.
+    pub active_brokers: Vec<BrokerId>,
     /// The folders in which it has saved committed records that the other replicas lack (`replica/truncated.rs`).
     pub saved_in: Vec<String>,
     /// The folders for such records that it cannot read, each with the error.
@@ -71,6 +75,8 @@ pub struct StrayReports {
     pub by_broker: BTreeMap<BrokerId, Arc<StrayReport>>,
     /// The brokers that it has missed for [`RESTART_PATIENCE`].
     pub long_down: BTreeSet<BrokerId>,
+    /// The brokers that run, but cannot report yet.
+    pub starting: BTreeSet<BrokerId>,
 }
 
 impl StrayReports {
@@ -80,11 +86,21 @@ impl StrayReports {
         self.by_broker.get(&id).map(|report| &**report).filter(|report| report.broker_epoch == broker.epoch)
     }
 
-    /// The running brokers whose stray of a partition may be a last copy. No list is empty.
+    /// The running brokers that may have more strays than they have said, of partitions whose brokers are down.
+    pub fn silent(&self, image: &MetadataImage) -> Vec<BrokerId> {
+        let is_complete = |report: &StrayReport| {
+            report.offline.is_empty() && report.active_brokers.iter().all(|id| image.is_active(*id))
+        };
+        let active = image.brokers().filter(|broker| broker.is_active()).map(|broker| broker.id);
+        let unreported = active.filter(|id| !self.current(image, *id).is_some_and(is_complete));
+        unreported.chain(self.starting.iter().copied()).collect()
+    }
+
+    /// The running brokers that have a stray of a partition. No list is empty.
     pub(super) fn holders(&self, image: &MetadataImage) -> BTreeMap<TopicIdPartition, Replicas> {
         let mut holders: BTreeMap<TopicIdPartition, Replicas> = BTreeMap::new();
         for broker in self.by_broker.keys().copied() {
-            for (id, _) in self.current(image, broker).into_iter().flat_map(|report| &report.doubts) {
+            for id in self.current(image, broker).into_iter().flat_map(|report| &report.former_replicas) {
                 holders.entry(*id).or_default().push(broker);
             }
         }

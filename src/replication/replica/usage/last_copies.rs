@@ -15,7 +15,7 @@ use crate::store::TRUNCATED;
 use crate::types::task::spawn_blocking;
 use crate::types::{BrokerId, TopicIdPartition};
 
-/// Between two searches, unless a removal waits for them.
+/// Between two searches, unless the active brokers have changed or a removal waits for them.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a usage report waits for a search.
 const SEARCH_PATIENCE: Duration = Duration::from_millis(500);
@@ -35,6 +35,8 @@ pub(super) struct Searches {
     stage: Stage,
     /// When the last search began. `None` if that was in another stage.
     began_at: Option<Instant>,
+    /// [`StrayReport::active_brokers`] of the newest image.
+    active_brokers: Vec<BrokerId>,
     running: Option<JoinHandle<Option<StrayReport>>>,
     newest: Option<StrayReport>,
     leaderless_since: BTreeMap<TopicIdPartition, Instant>,
@@ -51,6 +53,7 @@ impl Searches {
     ) -> Option<StrayReport> {
         let stage =
             Stage { broker_epoch: image.broker(id)?.epoch, is_leaving: strays::is_leaving(image, id), is_emptied };
+        self.active_brokers = active_brokers(image);
         let replicas = Arc::clone(replicas);
         let image = Arc::clone(image);
 
@@ -75,7 +78,9 @@ impl Searches {
             self.began_at = None;
         }
 
-        let is_due = stage.is_emptied || self.began_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL);
+        let is_old = self.began_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL);
+        let has_other_brokers = self.newest.as_ref().is_some_and(|report| report.active_brokers != self.active_brokers);
+        let is_due = is_old || stage.is_emptied || has_other_brokers;
         if is_due && self.running.is_none() {
             let is_first = self.began_at.replace(Instant::now()).is_none();
             self.running = Some(spawn_blocking(move || search(is_first)));
@@ -104,6 +109,10 @@ impl Searches {
     }
 }
 
+pub(super) fn active_brokers(image: &MetadataImage) -> Vec<BrokerId> {
+    image.brokers().filter(|broker| broker.is_active()).map(|broker| broker.id).collect()
+}
+
 /// Blocks.
 fn search(replicas: &ReplicaManager, image: &MetadataImage, id: BrokerId, stage: Stage) -> Option<StrayReport> {
     let Stage { broker_epoch, is_emptied, .. } = stage;
@@ -114,7 +123,10 @@ fn search(replicas: &ReplicaManager, image: &MetadataImage, id: BrokerId, stage:
         replicas.check_strays_soon();
     }
 
-    let mut report = StrayReport { broker_epoch, is_emptied, doubts, ..StrayReport::default() };
+    let former_replicas = replicas.former_replicas();
+    let active_brokers = active_brokers(image);
+    let mut report =
+        StrayReport { broker_epoch, is_emptied, doubts, former_replicas, active_brokers, ..StrayReport::default() };
     let mut has_read_all = true;
     for store in replicas.stores() {
         report.offline.extend(store.offline().map(|_| store.path().display().to_string()));

@@ -137,8 +137,20 @@ fn a_partition_of_a_dead_broker_goes_on_from_the_longest_former_replica() {
     let id = model.assign_topic(1, &[4], GB);
     model.kill_for_good(4);
     model.strays.insert(2, model.report(2, &[(id, Doubt::NoLeader)]));
-    model.strays.insert(3, model.report(3, &[(id, Doubt::Unchecked)]));
+    // The last check of this one has found another copy.
+    let checked = StrayReport { former_replicas: vec![id], ..model.report(3, &[]) };
 
+    for incomplete in [
+        StrayReport { broker_epoch: checked.broker_epoch - 1, ..checked.clone() },
+        StrayReport { offline: vec!["/disk2".to_owned()], ..model.report(3, &[]) },
+        StrayReport { active_brokers: vec![3, 4], ..model.report(3, &[]) },
+    ] {
+        model.strays.insert(3, incomplete);
+        let refusal = model.remove(4, LOSE);
+        assert!(refusal.contains("Broker 3 has not reported"), "{refusal}");
+    }
+
+    model.strays.insert(3, checked);
     let said = model.command(NodesChange::Remove { id: 4, consent: LOSE }).warnings.concat();
     assert!(said.contains("1 partition of t0 will go on from former replicas"), "{said}");
     assert_eq!(model.replicas(id), [2, 3]);

@@ -18,6 +18,13 @@ impl ReplicaManager {
         self.strays().iter().filter_map(|found| Some((found.row.id, self.doubt(image, found)?))).collect()
     }
 
+    /// The partitions of which it has records without being a replica. Also those that are not set aside yet.
+    pub fn former_replicas(&self) -> Vec<TopicIdPartition> {
+        let found = self.found.read();
+        let rows = found.values().map(|found| &found.row);
+        rows.filter(|row| row.log_start_offset < row.log_end_offset).map(|row| row.id).collect()
+    }
+
     fn strays(&self) -> Vec<Found> {
         self.found.read().values().filter(|found| found.stray.is_some()).cloned().collect()
     }
@@ -32,6 +39,7 @@ impl ReplicaManager {
         match stray.has_other_copy {
             _ if !accounts_for(image, &id) => Some(Doubt::Forgotten),
             _ if is_offline(image, &id) => Some(Doubt::NoLeader),
+            _ if image.awaits_loss_offset(&id) && !stray.may_be_newer => Some(Doubt::Unchecked),
             // No check compares its records with the leader's.
             _ if stray.may_be_newer || self.has_missed_rewind(image, found) => Some(Doubt::MissedRewind),
             Some(true) if stray.checks.absences != self.options.lease.absences() => Some(Doubt::Unchecked),
