@@ -1,6 +1,7 @@
 """Node 2 has damaged records, and the dead node 3 has their only other copy. People give node 3 up, and it comes back."""
 
 import contextlib
+import json
 from collections.abc import Iterator
 
 from confluent_kafka import Producer
@@ -110,12 +111,16 @@ def until_damage_is_reported(controller: Node) -> None:
 
 
 @Schedule(seconds=12)
-def test_the_last_intact_copy_of_damaged_records_is_not_unregistered() -> None:
+def test_the_last_intact_copy_of_damaged_records_is_neither_unregistered_nor_dropped() -> None:
     with last_copy_on_a_dead_node() as (cluster, written):
         controller, damaged, dead = cluster.nodes.values()
         until_damage_is_reported(controller)
         said = tool("cluster", "unregister", "--id", 3, node=controller, check=False)
         assert "last intact copy" in said and "records-0" in said and "--force" in said, said
+        plan = cluster.folder / "without.json"
+        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "records", "partition": 0, "replicas": [2]}]}))
+        said = tool("reassign-partitions", "--execute", "--reassignment-json-file", plan, node=controller, check=False)
+        assert "last intact copy" in said, said
 
         cluster.restart(dead)
         eventually("it is mended", lambda: MENDED in damaged.log, 30)

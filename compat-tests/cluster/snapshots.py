@@ -224,7 +224,8 @@ def test_a_follower_saves_what_its_leader_has_lost_also_below_the_log_start() ->
         (log_dirs(restored)[0] / "history" / "generation").write_bytes(newest)
         lose_power(restored)
         cluster.restart(restored)
-        # Otherwise the partition would wait for it.
+        # The partition waits for it.
+        assert "add --force" in tool("cluster", "unregister", "--id", 3, node=quorum, check=False)
         tool("cluster", "unregister", "--id", 3, "--force", node=quorum)
         write(quorum, "records", "new", 3 * RECORDS)
         plan = cluster.folder / "delete.json"

@@ -1,10 +1,14 @@
-//! Finds the partitions whose records depend on one broker, before the cluster forgets that broker.
+//! Finds the partitions whose records depend on one broker, before the cluster forgets that broker or its replica.
 
+use kafka_protocol::ResponseError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::losses::is_counted_on;
 use super::plan::Usage;
+use super::reassignments::Reassignment;
+use super::rewinds::complete;
+use crate::cluster::ApiError;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::record::PartitionState;
 use crate::types::{BrokerId, TopicIdPartition};
@@ -29,6 +33,14 @@ pub fn held_by(image: &MetadataImage, id: BrokerId) -> Option<String> {
     }
 }
 
+/// Says which partitions compare their logs for an election. Without this broker, the longest of the others would lead
+/// and pass for complete.
+pub fn needed_for_election(image: &MetadataImage, id: BrokerId) -> Option<String> {
+    let is_compared = |state: &PartitionState| state.replicas.len() > 1 && complete(state).next().is_none();
+    let named = name_partitions(image, &|_, state| state.replicas.contains(&id) && is_compared(state))?;
+    Some(format!("Broker {id} may have the newest records of these partitions, which wait for a leader: {named}"))
+}
+
 /// Says of which partitions the other complete replicas have all reported damage, or report nothing. The
 /// metadata do not show damage: the last member of an ISR stays in it.
 pub fn needed_for_mending(image: &MetadataImage, reports: &DamageReports, id: BrokerId) -> Option<String> {
@@ -45,6 +57,54 @@ pub fn needed_for_mending(image: &MetadataImage, reports: &DamageReports, id: Br
     let named = name_partitions(image, &is_needed)?;
     Some(format!(
         "Broker {id} may have the last intact copy of records, because the other replicas of these partitions are damaged or down: {named}"
+    ))
+}
+
+/// Says of which partitions the bucket has lost records that this broker may have. One that runs hands them in.
+pub fn needed_for_bucket(image: &MetadataImage, reports: &DamageReports, id: BrokerId) -> Option<String> {
+    let is_needed = |partition: &TopicIdPartition, state: &PartitionState| {
+        state.replicas.contains(&id)
+            && reports.by_broker.values().any(|usage| usage.with_lost_objects.contains(partition))
+    };
+    let named = name_partitions(image, &is_needed).filter(|_| !image.is_active(id))?;
+    Some(format!(
+        "Broker {id} may have the last copy of records that the bucket has lost, in these partitions: {named}"
+    ))
+}
+
+/// The brokers that this reassignment drops without any check: they are down, and none takes their place.
+pub fn dropped_unverified(image: &MetadataImage, wish: &Reassignment) -> Vec<BrokerId> {
+    let state = image.topic(&wish.topic).and_then(|topic| topic.partition(wish.partition));
+    let Some((state, target)) = state.zip(wish.replicas.as_ref()) else { return Vec::new() };
+    if !target.iter().all(|id| state.replicas.contains(id)) {
+        return Vec::new();
+    }
+
+    let dropped = state.replicas.iter().copied().filter(|id| !target.contains(id));
+    dropped.filter(|id| image.broker(*id).is_some() && !image.is_active(*id)).collect()
+}
+
+/// # Errors
+/// If the replicas that stay wait for records of such a broker. They would take its silence for its answer.
+pub fn check_reassignment(image: &MetadataImage, reports: &DamageReports, wish: &Reassignment) -> Result<(), ApiError> {
+    let Some(dropped) = dropped_unverified(image, wish).first().copied() else { return Ok(()) };
+    let Some(topic_id) = image.topic_id(&wish.topic) else { return Ok(()) };
+    let id = TopicIdPartition { topic_id, partition: wish.partition };
+
+    let is_damaged = |broker: &BrokerId| {
+        reports.silent.contains(broker)
+            || reports.by_broker.get(broker).is_some_and(|usage| usage.damaged.contains(&id))
+    };
+    let is_in_sync = |broker: &BrokerId| image.partition(&id).is_some_and(|state| state.isr.contains(broker));
+    let staying = || wish.replicas.iter().flatten();
+    if !staying().any(is_damaged) || staying().any(|broker| is_in_sync(broker) && !is_damaged(broker)) {
+        return Ok(());
+    }
+    Err(ApiError::new(
+        ResponseError::InvalidReplicaAssignment,
+        format!(
+            "Broker {dropped} may have the last intact copy of records, because the replicas that would stay are damaged or have not reported yet. Start it, or run `ottla cluster unregister --force` if it is gone for good."
+        ),
     ))
 }
 
@@ -77,8 +137,11 @@ fn depends_on(image: &MetadataImage, state: &PartitionState, id: BrokerId) -> bo
 
 #[cfg(test)]
 mod tests {
-    use super::super::isr_tests::{partition, world};
+    use super::super::brokers;
+    use super::super::isr_tests::{FIRST, partition, world};
     use super::*;
+    use crate::cluster::Delta;
+    use crate::cluster::metadata::apply::apply;
 
     #[test]
     fn only_a_registered_replica_with_all_records_is_another_copy() {
@@ -88,5 +151,28 @@ mod tests {
         assert!(is_held(&[1, 77], &[1, 77]), "the other one is unregistered");
         assert!(!is_held(&[1, 2], &[1, 2]));
         assert!(!is_held(&[2, 1], &[2]));
+    }
+
+    #[test]
+    fn an_election_needs_every_replica_if_none_is_known_to_be_complete() {
+        let is_needed = |isr: &[BrokerId], id| {
+            let state = PartitionState { isr: isr.iter().copied().collect(), ..partition(&[1, 2], &[1]) };
+            needed_for_election(&world(state), id).is_some()
+        };
+        assert_eq!([1, 2, 3].map(|id| is_needed(&[], id)), [true, true, false]);
+        assert!(!is_needed(&[1], 2));
+    }
+
+    #[test]
+    fn a_broker_that_is_down_may_have_what_the_bucket_has_lost() {
+        let mut image = world(partition(&[1, 2], &[1, 2]));
+        let usage = Usage { with_lost_objects: [FIRST].into(), ..Usage::default() };
+        let reports = DamageReports { by_broker: [(1, Arc::new(usage))].into(), ..DamageReports::default() };
+        assert_eq!(needed_for_bucket(&image, &reports, 2), None);
+
+        let fenced = brokers::fence(&image, 2, image.broker(2).unwrap().epoch);
+        apply(&mut image, &fenced.records, &mut Delta::default()).unwrap();
+        assert!(needed_for_bucket(&image, &reports, 2).is_some());
+        assert_eq!(needed_for_bucket(&image, &DamageReports::default(), 2), None);
     }
 }

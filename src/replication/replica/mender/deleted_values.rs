@@ -107,7 +107,7 @@ impl Attempt<'_> {
             if !self.may_get_comparison(end_offset).await {
                 self.partition.stop_awaiting_comparison();
             } else if self.leads() && self.partition.note_waiting_readers() {
-                warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, end_offset, replicas = ?self.uncompared_replicas(), "this mended log may have deleted keys, so readers wait until another replica answers. Bring one back, or run `ottla cluster unregister` for brokers that are gone for good");
+                warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, end_offset, replicas = ?self.uncompared_replicas(), "this mended log may have deleted keys, so readers wait until another replica answers. Bring one back, or run `ottla cluster unregister --force` for brokers that are gone for good");
             }
         }
         Ok(())

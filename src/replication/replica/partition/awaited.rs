@@ -9,9 +9,9 @@ use crate::log::patch::PATCH_RUNS;
 use crate::store::Replacement;
 
 impl Partition {
-    /// Whether this replica needs records from another one, as far as is known.
+    /// Whether this replica needs records or tombstones from another one, as far as is known.
     pub(in crate::replica) fn awaits_records(&self) -> bool {
-        self.gap().is_some() || self.look_at_damage(|damage| damage.has_unchecked_note)
+        self.gap().is_some() || self.awaits_comparison() || self.look_at_damage(|damage| damage.has_unchecked_note)
     }
 
     /// Call it when damage is found. Waits for no disk.

@@ -41,16 +41,28 @@ fn decide(
     id: BrokerId,
     keeps_last_copies: bool,
 ) -> Decision<Result<(), ApiError>> {
-    let in_replicas = last_copies::held_by(image, id).filter(|_| image.expects_broker(id));
-    let for_mending = last_copies::needed_for_mending(image, reports, id).filter(|_| image.expects_broker(id));
-    let advice = match (&in_replicas, &for_mending) {
-        (Some(_), _) => " Move them with `ottla reassign-partitions` while it runs, or delete their topics.",
-        (None, Some(_)) => " Start the other brokers, and let it run until they have copied these records.",
-        (None, None) => "",
-    };
-    // `--force` overrules all reasons, so people must see them all.
-    let reasons: Vec<String> =
-        strays::reported_last_copy(image, id).into_iter().chain(for_mending).chain(in_replicas).collect();
+    let in_replicas = [
+        (
+            last_copies::held_by(image, id),
+            " Move them with `ottla reassign-partitions` while it runs, or delete their topics.",
+        ),
+        (
+            last_copies::needed_for_mending(image, reports, id),
+            " Start the other brokers, and let it run until they have copied these records.",
+        ),
+        (last_copies::needed_for_election(image, id), " Start all brokers of these partitions."),
+        (
+            last_copies::needed_for_bucket(image, reports, id),
+            " Start it, so that it hands in what it has. If `ottla bucket check` still fails then, it has none of these records.",
+        ),
+    ];
+    let in_replicas = in_replicas.into_iter().filter(|_| image.expects_broker(id));
+    let in_replicas: Vec<(String, &str)> = in_replicas.filter_map(|(reason, advice)| Some((reason?, advice))).collect();
+    let advice = in_replicas.first().map_or("", |(_, advice)| *advice);
+
+    // `--force` overrules all reasons, so people must see them all. The one for the advice comes last.
+    let mut reasons = Vec::from_iter(strays::reported_last_copy(image, id));
+    reasons.extend(in_replicas.into_iter().rev().map(|(reason, _)| reason));
     if reasons.is_empty() {
         return brokers::unregister(image, id);
     }

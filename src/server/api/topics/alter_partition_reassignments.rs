@@ -16,9 +16,9 @@ use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, deadline, within};
 use crate::api::request::meant_topics::MeantTopics;
 use crate::archive::check_shrinking;
-use crate::cluster::decide::elections;
 use crate::cluster::decide::reassignments::{self, Permissions, Reassignment};
 use crate::cluster::decide::shrinking::verifier;
+use crate::cluster::decide::{elections, last_copies};
 use crate::cluster::{ApiError, Decision};
 use crate::types::TopicIdPartition;
 
@@ -96,6 +96,14 @@ async fn check_all(broker: &Broker, wishes: &[Reassignment]) -> Vec<Result<(), A
     for some in wishes.chunks(CHECKS_AT_ONCE) {
         let checks = join_all(some.iter().map(|wish| check_shrinking(broker.replicas.archiving(), &image, wish)));
         results.extend(checks.await);
+    }
+
+    if wishes.iter().any(|wish| !last_copies::dropped_unverified(&image, wish).is_empty()) {
+        // Only the active controller has reports, and on any other node the proposal fails too.
+        let reports = broker.cluster.reported_damage(true).await.unwrap_or_default();
+        for (result, wish) in results.iter_mut().zip(wishes).filter(|(result, _)| result.is_ok()) {
+            *result = last_copies::check_reassignment(&image, &reports, wish);
+        }
     }
     results
 }
