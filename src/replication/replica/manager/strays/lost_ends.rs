@@ -47,8 +47,9 @@ impl ReplicaManager {
             return false;
         };
         // A log without epochs answers -1. The copy of a compacted log lacks the epochs that have no record left.
+        let was_lost = self.checks(&id).is_some_and(|checks| checks.has_lost_end);
         let is_lost = match (0..epoch).contains(&answer.leader_epoch) {
-            true => !config.cleanup_compact,
+            true => was_lost || !config.cleanup_compact,
             false => (0..end_offset).contains(&answer.end_offset),
         };
         self.change_checks(&id, |checks| checks.has_lost_end = is_lost);
