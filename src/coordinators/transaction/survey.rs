@@ -81,6 +81,13 @@ impl Findings {
             }
         }
     }
+
+    /// A partition that is deleted before it has answered may have had the only marker of these open transactions.
+    fn note_deletions(&mut self, open: &[(Arc<str>, Arc<Transaction>)], has_deleted: impl Fn(&Partitions) -> bool) {
+        for (id, loaded) in open.iter().filter(|(_, loaded)| has_deleted(&loaded.partitions)) {
+            self.behind.entry(Arc::clone(id)).or_insert(Behind { loaded: Arc::clone(loaded), is_committed: None });
+        }
+    }
 }
 
 /// Whether the trace comes from records that followed `loaded` in the coordinator's log.
@@ -164,10 +171,17 @@ impl TransactionCoordinator {
         let open: Vec<_> = open.filter(|(id, _)| findings.doubted.contains(id)).cloned().collect();
 
         let mut unheard = if survey.loaded.is_empty() { BTreeSet::new() } else { self.all_partitions() };
+        let is_deleted = |topic: &Arc<str>| self.markers.brokers.cluster.image().topic(topic).is_none();
+        findings.note_deletions(&open, |members| members.keys().any(is_deleted));
+
         let mut pause = Duration::ZERO;
         let mut warned_at = Instant::now();
         while survey.is_ours.load(Ordering::Acquire) {
             let image = self.markers.brokers.cluster.image();
+            // The lost records may have added it to any of them.
+            let is_one_deleted = unheard.iter().any(|id| image.partition(id).is_none());
+            findings.note_deletions(&open, |_| is_one_deleted);
+
             let patience = if pause.is_zero() { FAILOVER_TIMEOUT } else { WARNING_INTERVAL };
             let answers = self.ask_leaders(&image, &survey, &unheard, patience).await;
             if let Some(until_ms) = answers.iter().filter_map(|answer| answer.expired_until_ms).max() {
@@ -335,7 +349,7 @@ fn warn_of_wait(open: usize, unheard: &Partitions) {
         tracing::warn!(
             open,
             ?partitions,
-            "open transactions wait for offline partitions, which may know that they were committed. Start their brokers, elect leaders with `ottla leader-election --election-type unclean`, or delete these topics"
+            "open transactions wait for offline partitions, which may know that they were committed. Start their brokers, elect leaders with `ottla leader-election --election-type unclean`, or delete these topics and decide on the transactions yourself"
         );
     }
 }

@@ -370,6 +370,34 @@ fn a_person_decides_if_no_log_shows_the_outcome_any_more() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_person_decides_if_the_only_marker_may_have_been_in_a_deleted_topic() {
+    let (mut world, nodes) = start([&[1], &[2], &[2]]).await;
+    let with_marker = create(&world, "invoices", &[&[3]]).await;
+    let mut writer = Writer::start(&nodes, EPOCH_PER_TRANSACTION).await;
+    writer.write(0).await.expect("written");
+    let undecided = [1, 2].map(|id| (id, world.copy_of(id)));
+
+    let invoices: Partitions = [("invoices".into(), [0].into())].into();
+    let added = coordinator(&nodes).expect("one").add(&ID.into(), writer.producer, invoices, writer.version).await;
+    added.expect("added");
+    writer.end(true).await.expect("committed");
+    sleep(Duration::from_secs(1)).await;
+    for id in BROKERS {
+        world.kill(id).await;
+    }
+    world.machines.lock().extend(undecided);
+    world.start(1).await;
+    world.start(2).await;
+    start_ending_hanging(&nodes);
+    sleep(HEALS_WITHIN).await;
+
+    let deleted = move |_: &_| Decision { records: vec![Record::TopicDeleted { id: with_marker }], reply: () };
+    world.quorum.leader().await.propose(deleted).await.expect("deleted");
+    wait_for_ends(&world).await;
+    assert!(coordinator(&nodes).is_some() && !has_ended(&world), "the committed transaction is aborted");
+}
+
 #[test]
 fn logs_that_lose_nothing_need_no_person() {
     for (moment, then) in [(NEXT, Then::Restarts), (NEXT + DECIDED, Then::GoesOn)] {
