@@ -10,18 +10,28 @@ use crate::group::shard::LOSS_MARK_PREFIX;
 use crate::records::{self, RecordsError};
 use crate::some_of;
 use crate::store::RecordStore;
-use crate::types::TopicIdPartition;
 use crate::types::share_partition::SharePartitionId;
+use crate::types::{BrokerId, TopicIdPartition};
 
-pub(super) fn find(stores: &[Arc<dyn RecordStore>], image: &MetadataImage) -> Result<Vec<String>, RecordsError> {
+pub(super) fn find(
+    stores: &[Arc<dyn RecordStore>],
+    image: &MetadataImage,
+    own_id: BrokerId,
+) -> Result<Vec<String>, RecordsError> {
     let mut obstacles = Vec::new();
 
-    let has_other_replicas = |id: &TopicIdPartition| image.partition(id).is_some_and(|one| one.replicas.len() > 1);
-    let unmended = records::unmended(stores)?.into_iter().filter(has_other_replicas);
-    let unmended = some_of(unmended.map(|id| name(&id, Some(image))));
+    let unsettled = records::unsettled(stores, image, own_id)?;
+    let unmended = some_of(unsettled.unmended.iter().map(|id| name(id, Some(image))));
     if !unmended.is_empty() {
         obstacles.push(format!(
             "this node lacks records of {unmended} that other replicas may have. Run all nodes with Ottla until it has copied them"
+        ));
+    }
+
+    let doubtful = some_of(unsettled.with_doubtful_transaction.iter().map(|id| name(id, Some(image))));
+    if !doubtful.is_empty() {
+        obstacles.push(format!(
+            "a transaction is open in {doubtful} after a loss of records, and Kafka could give it the wrong outcome. Stop the transactional producers, and run all nodes with Ottla until `ottla transactions describe-producers` shows no open one there. If a person must decide, the leader's log says so"
         ));
     }
 

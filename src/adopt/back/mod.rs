@@ -129,7 +129,7 @@ pub fn check(config: &BrokerConfig, say: Say) -> Result<(Vec<String>, bool), Ado
     } else {
         let view = View::read(&node.all, false)?.ok_or_else(|| failed("the metadata are unknown"))?;
         let (here, defects) = with_stores(config, &node.stores(), |stores| {
-            Ok((records::local_starts(stores)?, defects::find(stores, &view.image)?))
+            Ok((records::local_starts(stores)?, defects::find(stores, &view.image, config.node_id)?))
         })?;
         (view, here, defects)
     };
@@ -290,7 +290,7 @@ fn stage(
         let here = records::local_starts(stores)?;
         let mut plan = view.as_ref().map(|view| Plan::new(config, node, view, &here)).transpose()?;
         if let Some(plan) = &mut plan {
-            plan.obstacles.extend(defects::find(stores, &plan.image)?);
+            plan.obstacles.extend(defects::find(stores, &plan.image, config.node_id)?);
         }
         if let Some(plan) = plan.as_ref().filter(|plan| !is_forced && !plan.obstacles.is_empty()) {
             let mut lines = vec![format!("the way back is not free:\n- {}", plan.obstacles.join("\n- "))];

@@ -317,7 +317,8 @@ impl Witness {
         if is_asked {
             let usable: Vec<_> = self.replicas.stores().iter().filter(|one| one.offline().is_none()).cloned().collect();
             note.local_starts = records::local_starts(&usable)?.into_iter().collect();
-            note.defects = defects::find(&usable, &image).unwrap_or_else(|error| vec![error.to_string()]);
+            note.defects = defects::find(&usable, &image, self.replicas.broker_id())
+                .unwrap_or_else(|error| vec![error.to_string()]);
         }
         self.write(&note)?;
         *written =

@@ -180,21 +180,6 @@ pub fn local_starts(stores: &[Arc<dyn RecordStore>]) -> Result<BTreeMap<TopicIdP
     Ok(replicas(stores)?.into_iter().map(|(id, replica)| (id, replica.row.log_start_offset)).collect())
 }
 
-/// The replicas that still have to copy records within their logs from others. Kafka would take the holes for compaction.
-///
-/// # Errors
-/// A store cannot be read.
-pub fn unmended(stores: &[Arc<dyn RecordStore>]) -> Result<BTreeSet<TopicIdPartition>, RecordsError> {
-    let mut found = BTreeSet::new();
-    for (id, replica) in replicas(stores)? {
-        let stored = rows::read(replica.store, replica.row.local_id)?;
-        if [rows::GAP, rows::REFILLS].into_iter().any(|name| stored.number(name).is_some()) {
-            found.insert(id);
-        }
-    }
-    Ok(found)
-}
-
 pub(super) fn replicas(
     stores: &[Arc<dyn RecordStore>],
 ) -> Result<HashMap<TopicIdPartition, Replica<'_>>, RecordsError> {
@@ -607,7 +592,7 @@ fn write_epochs(stage: &Stage, replica: &Replica<'_>, translator: &Translator<'_
     stage.write(EPOCHS, checkpoint_text(starts.iter().map(|(epoch, offset)| format!("{epoch} {offset}"))))
 }
 
-fn epochs_of(replica: &Replica<'_>) -> Result<Epochs, RecordsError> {
+pub(super) fn epochs_of(replica: &Replica<'_>) -> Result<Epochs, RecordsError> {
     let epochs = Epochs::from_rows(&replica.store.state(replica.row.local_id, StateKind::LeaderEpoch)?);
     epochs.ok_or_else(|| damaged(replica.store.path(), format!("has damaged leader epochs of {}", replica.row.id)))
 }

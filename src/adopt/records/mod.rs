@@ -33,9 +33,10 @@ mod survey;
 #[cfg(test)]
 mod tests;
 mod undo;
+mod unsettled;
 mod walk;
 
-pub use back::{Expected, GivenBack, KafkasFiles, Layout, give_back, local_starts, unmended};
+pub use back::{Expected, GivenBack, KafkasFiles, Layout, give_back, local_starts};
 pub use copies::{KafkasCopy, kafkas_copies};
 pub use dialect::Dialect;
 pub use finish::{BEHIND_LINK, finish, kept_folders};
@@ -48,6 +49,7 @@ pub use share_lists::unlisted_positions;
 pub use stage::OtherFiles;
 pub use survey::{KafkaLog, Survey, survey};
 pub use undo::{link_borrowed, save_locations, take_replaced};
+pub use unsettled::unsettled;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

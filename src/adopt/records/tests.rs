@@ -10,6 +10,9 @@ use super::gaps::Evidence;
 use super::listing::{file_name, names};
 use super::side_files::{CLEAN_ENDS, CLEAN_STOP, EPOCHS, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS, TOPIC_ID};
 use super::*;
+use crate::cluster::metadata::apply::apply;
+use crate::cluster::metadata::record::{PartitionState, Record};
+use crate::cluster::{Delta, MetadataImage};
 use crate::log::compaction::CLEAN_END;
 use crate::log::epochs::EpochEntry;
 use crate::log::transactions::AbortedTransaction;
@@ -17,10 +20,12 @@ use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::end_marker::EndMarker;
 use crate::protocol::message_set;
 use crate::protocol::record_batch::{BatchView, Batches, TimestampType, stamp};
+use crate::replica::partition::GivenUp;
 use crate::replica::rows;
 use crate::store::disk::{DiskStore, StoreOptions};
 use crate::store::sim::Random;
 use crate::store::{Append, Durability, LocalId, ReadRequest, RecordStore, StateKind, StateRow, Write};
+use crate::types::TopicIdPartition;
 use crate::types::crc::crc32c;
 
 const EPOCH: i32 = 3;
@@ -525,4 +530,66 @@ fn two_transactions_do_not_merge_across_a_missing_segment() {
 
     let log = Volume::with(&files).log().unwrap();
     assert_eq!(log.recovered.producers.entries[&7].current_txn_first_offset, Some(25));
+}
+
+/// The adopted partition, with replicas on the registered brokers 1 and 2.
+fn image_with(later: &[Record]) -> MetadataImage {
+    let state = PartitionState::new([1, 2].into_iter().collect(), [1, 2].into_iter().collect()).unwrap();
+    let partitions = vec![PartitionState { leader_epoch: EPOCH + 1, ..state }];
+    let mut records = Vec::from([1, 2].map(|id| Record::BrokerRegistered(ottla_replication::sim::broker(id, 0))));
+    records.push(Record::TopicCreated { id: Uuid::max(), name: "t".into(), partitions });
+    records.extend_from_slice(later);
+
+    let mut image = MetadataImage::default();
+    apply(&mut image, &records, &mut Delta::default()).unwrap();
+    image
+}
+
+#[test]
+fn kafka_gets_no_log_that_another_replica_would_still_correct() {
+    let hole =
+        |asked: &[i32]| GivenUp { offsets: 3..4, asked: asked.iter().copied().collect(), may_hide_epochs: false };
+    for (state, is_unmended) in [
+        (vec![], false),
+        (vec![rows::follows_replica(2, Some(3))], true),
+        (vec![rows::row(rows::LACKS_MARKERS, Some(3))], true),
+        (vec![rows::row(rows::LACKS_TOMBSTONES, Some(3))], true),
+        (vec![rows::row(rows::LACKS_TOMBSTONES, Some(3)), rows::row(rows::COMPARED_ONCE, Some(1))], false),
+        (vec![hole(&[]).row()], true),
+        (vec![hole(&[2]).row()], false),
+        (vec![hole(&[2]).row(), hole(&[]).copied_row()], true),
+    ] {
+        let volume = Volume::with(&files(true));
+        let store = volume.adopt();
+        let said = format!("{state:?}");
+        write(&*store, Write::State { local_id: LocalId(0), state });
+
+        let found = unsettled(&[store], &image_with(&[]), 1).unwrap();
+        assert_eq!(found.unmended.len(), usize::from(is_unmended), "{said}");
+    }
+}
+
+#[test]
+fn kafka_gets_an_open_transaction_only_if_nothing_was_lost_beside_it() {
+    let id = TopicIdPartition { topic_id: Uuid::max(), partition: 0 };
+    let coordinator = TopicIdPartition { topic_id: Uuid::from_u128(9), partition: 0 };
+    let partitions = vec![PartitionState::new([2].into_iter().collect(), [2].into_iter().collect()).unwrap()];
+    let with_coordinator =
+        Record::TopicCreated { id: coordinator.topic_id, name: "__transaction_state".into(), partitions };
+
+    for (records, state, is_doubtful) in [
+        (vec![with_coordinator.clone()], vec![], false),
+        (vec![with_coordinator, Record::LogsRewound { partitions: vec![coordinator] }], vec![], true),
+        (vec![Record::TailsDoubted { partitions: vec![id] }], vec![], true),
+        (vec![], vec![rows::doubted_transaction(7, 25)], true),
+        (vec![], vec![rows::doubted_transaction(7, 12)], false),
+    ] {
+        let volume = Volume::with(&files(true));
+        let store = volume.adopt();
+        let said = format!("{records:?} {state:?}");
+        write(&*store, Write::State { local_id: LocalId(0), state });
+
+        let found = unsettled(&[store], &image_with(&records), 1).unwrap();
+        assert_eq!(found.with_doubtful_transaction.contains(&id), is_doubtful, "{said}");
+    }
 }

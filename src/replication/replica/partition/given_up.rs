@@ -57,6 +57,12 @@ impl GivenUp {
         all.into_iter().reduce(|joined, one| joined.join(Some(&one)))
     }
 
+    /// With the copied holes that are not part of [`rows::GIVEN_UP`] yet.
+    pub fn stored_in(rows: &rows::Rows) -> Option<Self> {
+        let values = rows.suffixes(rows::COPIED_HOLES).chain(rows.bytes(rows::GIVEN_UP));
+        Self::join_all(values.filter_map(Self::parse))
+    }
+
     pub fn row(&self) -> StateRow {
         StateRow { value: Some(self.encode().into()), ..rows::row(rows::GIVEN_UP, None) }
     }
