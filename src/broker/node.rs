@@ -38,6 +38,7 @@ mod rewinds;
 mod scrubber;
 #[cfg(test)]
 mod share_tests;
+mod shorter_retention;
 mod signals;
 mod stalls;
 mod started;
@@ -343,9 +344,9 @@ impl Node {
         let opened = backups::open_replicas(options).await.and_then(|replicas| {
             // Only now, because that can leave a mark.
             let notes = last_run::read_notes(&config, &log_dirs::offline(&stores))?;
-            Ok((Arc::new(replicas), rewinds::is_restore_unfinished(&config, &notes)))
+            Ok((Arc::new(replicas), rewinds::unfinished_restore(&config, &notes)))
         });
-        let (replicas, is_restored) = match opened {
+        let (replicas, restore) = match opened {
             Ok(opened) => opened,
             Err(error) => {
                 close(&stores, Some(&cluster)).await;
@@ -371,8 +372,8 @@ impl Node {
         let of_transactions = ReplicaLog { topic: TRANSACTION_STATE_TOPIC, ..log.clone() };
         let transactions =
             coordinators::transactions(Arc::clone(&groups), of_transactions, &config, &record_clock, &metrics);
-        if is_restored {
-            transactions.note_restore();
+        if let Some(restore) = restore {
+            transactions.note_restore(restore.has_unstored_fences);
         }
         let schemas = SchemaRegistry::new(log.clone(), Arc::clone(&groups), Arc::clone(&clock));
         let log = ReplicaLog { topic: SHARE_GROUP_STATE_TOPIC, ..log };
@@ -534,7 +535,7 @@ impl Node {
             tasks.spawn(lost_tails::keep(Arc::clone(&broker)));
             tasks.spawn(metadata_notes::keep::<forgotten_brokers::KnownBrokers>(Arc::clone(&broker)));
             tasks.spawn(retention_note::keep(Arc::clone(&broker)));
-            tasks.spawn(inherited_retention::publish_if_longer(Arc::clone(&broker)));
+            tasks.spawn(inherited_retention::publish_unless_default(Arc::clone(&broker)));
             progress.takes(Step::MakingDeclaredTopics);
             let expects_others = presence.is_some() || !broker.cluster.is_only_voter();
             if let Some(presence) = presence {

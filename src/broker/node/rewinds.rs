@@ -32,12 +32,20 @@ fn is_unused_backup(notes: &DirectoryNotes) -> bool {
     notes.is_backup() || notes.is_copy_of_running()
 }
 
-/// Whether the directories are from a backup, and no start has got as far as to store the fences.
-pub(super) fn is_restore_unfinished(config: &BrokerConfig, all: &[DirectoryNotes]) -> bool {
+/// The directories are from a backup, and no start has got as far as to store the fences.
+#[derive(Clone, Copy)]
+pub(super) struct UnfinishedRestore {
+    /// Whether an earlier start has registered.
+    pub has_unstored_fences: bool,
+}
+
+pub(super) fn unfinished_restore(config: &BrokerConfig, all: &[DirectoryNotes]) -> Option<UnfinishedRestore> {
     let is_restored = |notes: &DirectoryNotes| {
         is_unused_backup(notes) || notes.has_mark(Mark::Restored) || notes.has_mark(Mark::LostWrites)
     };
-    last_run::of_log_dirs(config, all).into_iter().any(is_restored) || unfenced(all) == Some(Rewind::Whole)
+    let has_unstored_fences = unfenced(all) == Some(Rewind::Whole);
+    let is_unfinished = has_unstored_fences || last_run::of_log_dirs(config, all).into_iter().any(is_restored);
+    is_unfinished.then_some(UnfinishedRestore { has_unstored_fences })
 }
 
 /// For a cluster whose upgrade is not finalised. The registration waits for this, so the mark is there before [`forget`].

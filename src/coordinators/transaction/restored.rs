@@ -16,6 +16,8 @@ use crate::types::{BrokerId, LeaderEpoch};
 #[derive(Default)]
 pub(super) struct Restored {
     awaits_registration: bool,
+    /// An earlier start has left fences to store. The metadata do not know of them, even if they are finalised by now.
+    has_unstored_fences: bool,
     /// Until this broker has stored the fences, or has caught up with another leader.
     pub pending: BTreeSet<i32>,
     /// The first epoch after the restore. Followers keep it too: their leader may fail before it stores the fences.
@@ -39,8 +41,8 @@ impl Restored {
 
 impl TransactionCoordinator {
     /// This broker starts from a backup. Call it before the broker registers.
-    pub fn note_restore(&self) {
-        self.restored.lock().awaits_registration = true;
+    pub fn note_restore(&self, has_unstored_fences: bool) {
+        *self.restored.lock() = Restored { awaits_registration: true, has_unstored_fences, ..Restored::default() };
     }
 
     /// Takes each image before the shards load. Returns true once, if this broker may have to fence producers.
@@ -57,7 +59,8 @@ impl TransactionCoordinator {
         };
 
         // An only broker has `fence_at_load`.
-        let begins = has_registered_now && image.format_version() < REWINDS_SINCE && image.brokers().count() > 1;
+        let is_unnoted = image.format_version() < REWINDS_SINCE || restored.has_unstored_fences;
+        let begins = has_registered_now && is_unnoted && image.brokers().count() > 1;
         if begins {
             restored.pending = (0..topic.partition_count()).collect();
         }
