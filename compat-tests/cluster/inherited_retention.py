@@ -248,3 +248,15 @@ def test_a_new_cluster_takes_min_insync_replicas_from_its_brokers() -> None:
     cluster.nodes[2].settings["min.insync.replicas"] = 2
     with cluster:
         assert "min.insync.replicas=2" in tool("configs", "--describe", "--entity-type", "brokers", "--entity-default", node=cluster.nodes[2])
+
+
+def test_the_other_brokers_warn_of_one_that_deletes_sooner() -> None:
+    cluster = Cluster(voters=1, outside=2, settings={"log.retention.hours": 72})
+    first, same, shorter = cluster.nodes.values()
+    shorter.settings["log.retention.hours"] = 1
+    with cluster:
+        eventually("it warns of the time", lambda: "broker 3 has log.retention.ms=3600000" in first.log)
+        tool("configs", "--alter", "--broker", "2", "--add-config", "log.retention.bytes=5000", node=same)
+        eventually("it warns of the size", lambda: "broker 2 has log.retention.bytes=5000" in first.log)
+        assert first.log.count("which keeps less than this broker") == 2
+        assert "has log.retention.ms" not in shorter.log

@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use super::channel_security::{self, ChannelSecurity};
 use super::inherited_retention::Inherited;
+use super::shorter_retention::ShorterRetentions;
 use super::{coordinators, leftover_retention, started};
 use crate::api::Broker;
 use crate::cluster::metadata::quota::{QuotaEntity, QuotaKey};
@@ -44,6 +45,7 @@ pub(super) struct Follower {
     limits: [Arc<ConnectionLimits>; 2],
     unclean_elections: Counter,
     inherited: Inherited,
+    shorter: ShorterRetentions,
 }
 
 /// An image that is not acknowledged yet.
@@ -67,8 +69,18 @@ impl Follower {
         let delta = Arc::new(Delta::between(&nothing, &image));
         let unfinished = VecDeque::new();
         let inherited = Inherited::default();
-        let mut follower =
-            Self { broker, channels, subscription, image: nothing, unfinished, limits, unclean_elections, inherited };
+        let shorter = ShorterRetentions::default();
+        let mut follower = Self {
+            broker,
+            channels,
+            subscription,
+            image: nothing,
+            unfinished,
+            limits,
+            unclean_elections,
+            inherited,
+            shorter,
+        };
         follower.follow(Publication { image, delta });
         let offset = finished(&mut follower.unfinished).await;
         follower.subscription.acknowledge(offset);
@@ -128,6 +140,9 @@ impl Follower {
             follow_configuration(broker, &image, &self.inherited);
             tokio::spawn(vital(limit_connections(Arc::clone(broker), self.limits.clone())))
         });
+        if has_new_notes || changes_brokers(&delta) {
+            self.shorter.follow(&broker.config(), &image);
+        }
         let key_stores = changes_brokers(&delta)
             .then(|| tokio::spawn(vital(channel_security::follow(Arc::clone(&self.channels), Arc::clone(broker)))));
         let address_rates = delta.quotas_changed.then(|| {

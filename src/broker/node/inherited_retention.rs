@@ -17,7 +17,7 @@ use crate::cluster::{MetadataImage, static_retention};
 use crate::config::{BrokerConfig, disk_full};
 
 /// Seven days. The properties in Kafka's images name it, so it counts as not set.
-const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3600 * 1000;
+pub(super) const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3600 * 1000;
 /// The times for which compaction keeps records: the topic's key, the broker's key, and Kafka's default.
 const COMPACTION_TIMES: [(&str, &str, i64); 2] = [
     ("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", 0),
@@ -31,6 +31,7 @@ pub(super) type Settings = BTreeMap<String, String>;
 struct Defaults {
     /// `i64::MAX`: for ever.
     retention_ms: i64,
+    limits_size: bool,
     policy: String,
     /// Those of [`COMPACTION_TIMES`] that are not Kafka's default, by the broker's key.
     compaction_ms: BTreeMap<&'static str, i64>,
@@ -63,10 +64,11 @@ impl Defaults {
             Some((key, values.get(topic_key)?.parse().ok().filter(|ms| *ms != default_ms)?))
         };
         let compaction_ms = COMPACTION_TIMES.into_iter().filter_map(changed).collect();
+        let limits_size = values.get("retention.bytes").is_some_and(|bytes| !bytes.starts_with('-'));
         let policy = values.remove("cleanup.policy").unwrap_or_else(|| "delete".to_owned());
         let offsets_retention_minutes = values.get(OFFSETS_RETENTION).and_then(|minutes| minutes.parse().ok());
         let safeguards = SAFEGUARDS.into_iter().filter_map(|key| values.remove_entry(key)).collect();
-        Self { retention_ms, policy, compaction_ms, offsets_retention_minutes, safeguards }
+        Self { retention_ms, limits_size, policy, compaction_ms, offsets_retention_minutes, safeguards }
     }
 
     fn keeps_more_than_kafkas(&self) -> bool {
@@ -75,6 +77,10 @@ impl Defaults {
         let expires_later = self.retention_ms > DEFAULT_RETENTION_MS || self.offsets_retention_minutes.is_some();
         let is_safer = SAFEGUARDS.into_iter().any(|key| self.safer_value(key).is_some());
         expires_later || !self.deletes() || compacts_later || is_safer
+    }
+
+    fn keeps_less_than_kafkas(&self) -> bool {
+        self.retention_ms < DEFAULT_RETENTION_MS || self.limits_size || self.policy.contains("compact")
     }
 
     /// The rank and the value of this safeguard, if it is safer than Kafka's default.
@@ -150,11 +156,11 @@ fn offsets_retention_minutes(config: &BrokerConfig, image: &MetadataImage) -> Op
 }
 
 /// As [`publish`], if other brokers can inherit something, or have done so until now. Also if they must know that
-/// this broker compacts.
-pub(super) async fn publish_if_longer(broker: Arc<Broker>) {
+/// this broker compacts, or deletes sooner (`shorter_retention.rs`).
+pub(super) async fn publish_unless_default(broker: Arc<Broker>) {
     let own = retention_text(&broker.config()).and_then(|text| Defaults::parse(&text));
     let was_published = static_retention::noted(&broker.cluster.image(), broker.id).is_some();
-    if was_published || own.is_some_and(|own| own.keeps_more_than_kafkas() || own.policy.contains("compact")) {
+    if was_published || own.is_some_and(|own| own.keeps_more_than_kafkas() || own.keeps_less_than_kafkas()) {
         publish(&broker).await;
     }
 }
