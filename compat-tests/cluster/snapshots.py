@@ -10,6 +10,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 from backups import BACK_UP, RESTORE, PageNode, closed_nodes
 from disks import store
@@ -19,8 +20,10 @@ from nodes import OTTLA, Cluster, Node, eventually, pause, resume, run, tool, un
 from old_copies import reassign
 from outcomes import NotRun, require, require_root
 from overdue_changes import first_partition
+from raw_batches import ask
 from releases import VERSION_0_2, released
 from replication import in_sync, until_in_sync
+from wire import records
 
 # What a broker says after each kill on a file system like ZFS.
 UNPROVEN = "counts as a power failure"
@@ -211,6 +214,16 @@ def test_a_former_replica_stays_if_the_only_one_goes_back_to_a_snapshot() -> Non
         assert any(b"second-0" in path.read_bytes() for path in log_dirs(former)[0].glob("truncated/*/*.log"))
 
 
+def write_and_delete_at_once(node: Node) -> None:
+    """As soon as the node leads. That is mostly before it has reported where its log goes on."""
+    batch = records.batch([b"new"] * 3 * RECORDS, base_timestamp=int(time.time() * 1000) - 60_000)
+    produce = {"Acks": 1, "TimeoutMs": 30000, "TopicData": [{"Name": "records", "PartitionData": [{"Index": 0, "Records": batch}]}]}
+    until("it leads", lambda: ask(node, "Produce", 9, produce)["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == 0, pause_s=0.001)
+
+    delete = {"TimeoutMs": 30000, "Topics": [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "Offset": 3 * RECORDS}]}]}
+    until("it has deleted", lambda: ask(node, "DeleteRecords", 2, delete)["Topics"][0]["Partitions"][0]["ErrorCode"] == 0, pause_s=0.001)
+
+
 def test_a_follower_saves_what_its_leader_has_lost_also_below_the_log_start() -> None:
     with Cluster(voters=1, outside=2) as cluster:
         quorum, restored, follower = cluster.nodes.values()
@@ -226,11 +239,10 @@ def test_a_follower_saves_what_its_leader_has_lost_also_below_the_log_start() ->
         cluster.restart(restored)
         # The partition waits for it.
         assert "add --force" in tool("cluster", "unregister", "--id", 3, node=quorum, check=False)
-        tool("cluster", "unregister", "--id", 3, "--force", node=quorum)
-        write(quorum, "records", "new", 3 * RECORDS)
-        plan = cluster.folder / "delete.json"
-        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "records", "partition": 0, "offset": 3 * RECORDS}]}))
-        tool("delete-records", "--offset-json-file", plan, node=quorum)
+        with ThreadPoolExecutor() as pool:
+            unregistered = pool.submit(tool, "cluster", "unregister", "--id", 3, "--force", node=quorum)
+            write_and_delete_at_once(restored)
+            unregistered.result()
 
         cluster.restart(follower)
         eventually("it is in sync", lambda: in_sync(quorum, "records") == [2])
