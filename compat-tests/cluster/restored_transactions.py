@@ -176,14 +176,24 @@ def test_an_unfinalised_restore_fences_producers_after_an_early_failover() -> No
         assert_fenced(producer)
 
 
-def test_an_unfinalised_restore_fences_producers_after_an_early_restart() -> None:
+def check_fences_after_an_early_restart(finalises: bool) -> None:
     with Cluster(voters=1, outside=1, settings=settings(1), kind=releases.of(releases.released(releases.VERSION_0_2))) as cluster:
         producer = restore_aborted_transaction(cluster, are_fences_late=True)
+        if finalises:
+            tool("features", "upgrade", "--feature", "ottla.version=7", node=cluster.nodes[1])
         kill_all(cluster)
         start_all(cluster)
 
         block_fences(cluster.nodes[1], False)
         assert_fenced(producer)
+
+
+def test_an_unfinalised_restore_fences_producers_after_an_early_restart() -> None:
+    check_fences_after_an_early_restart(finalises=False)
+
+
+def test_an_unfinalised_restore_fences_producers_also_if_it_is_finalised_before_an_early_restart() -> None:
+    check_fences_after_an_early_restart(finalises=True)
 
 
 def test_an_unfinalised_restore_of_one_replica_fences_nobody() -> None:
