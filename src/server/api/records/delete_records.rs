@@ -16,7 +16,7 @@ use crate::api::request::meant_topics::MeantTopics;
 use crate::archive;
 use crate::cluster::MetadataImage;
 use crate::security::acl::Operation;
-use crate::types::topic_name;
+use crate::types::{TopicIdPartition, topic_name};
 
 /// In a request: "up to the high watermark".
 const HIGH_WATERMARK: i64 = -1;
@@ -66,6 +66,16 @@ pub async fn handle(
     response
 }
 
+/// Below its start, a log does not know where it went on after a loss. If this leader failed before its report, the next
+/// one would name the log start, and a returning replica would not save the lost records.
+async fn losses_located(broker: &Broker, id: TopicIdPartition) {
+    let mut image = broker.cluster.image();
+    while image.last_resumed_loss(&id) < image.last_lost_tail(&id) {
+        broker.cluster.wait_applied(image.offset() + 1).await;
+        image = broker.cluster.image();
+    }
+}
+
 async fn delete_one(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -81,6 +91,8 @@ async fn delete_one(
         return Err(ResponseError::InvalidTopicException);
     }
     let partition = broker.replicas.hosted(known.id, partition).map_err(|error| error.error())?;
+    partition.check_leader(-1).map_err(|error| error.error())?;
+    timeout_at(deadline, losses_located(broker, partition.id())).await.map_err(|_| ResponseError::RequestTimedOut)?;
     let leadership = partition.check_leader(-1).map_err(|error| error.error())?;
     let config = partition.config();
     let holds_state = config.cleanup_compact || topic == topic_name::SCHEMAS_TOPIC;
