@@ -24,7 +24,7 @@ pub(super) fn find(
     let unmended = some_of(unsettled.unmended.iter().map(|id| name(id, Some(image))));
     if !unmended.is_empty() {
         obstacles.push(format!(
-            "this node lacks records of {unmended} that other replicas may have. Run all nodes with Ottla until it has copied them"
+            "this node lacks records of {unmended} that other replicas or the bucket may have. Run all nodes with Ottla until it has copied them"
         ));
     }
 

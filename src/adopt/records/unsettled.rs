@@ -7,6 +7,7 @@ use super::back::{Replica, epochs_of, replicas};
 use super::share_lists::replay;
 use super::{RecordsError, at};
 use crate::cluster::MetadataImage;
+use crate::log::last_markers::Position;
 use crate::log::producers::{ProducerEntry, producer_id_of};
 use crate::replica::partition::GivenUp;
 use crate::replica::rows::{self, Rows};
@@ -18,7 +19,7 @@ use crate::types::{BrokerId, TopicIdPartition};
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Unsettled {
-    /// These still have to copy records, tombstones or markers from other replicas. Kafka would take holes for compaction.
+    /// These still have to copy records, tombstones or markers from other replicas or the bucket. Kafka would take holes for compaction.
     pub unmended: BTreeSet<TopicIdPartition>,
     /// These have an open transaction that may have lost its marker, a part, or its coordinator's state. In Kafka, the
     /// producer's next marker would end it.
@@ -50,7 +51,9 @@ pub fn unsettled(
     let mut found = Unsettled::default();
     let mut coordinators = Coordinators::of(image, &assigned);
     for one in &assigned {
-        if !one.others.is_empty() && (is_being_mended(&one.noted) || has_unasked_replica(image, one)) {
+        let has_archive = image.archive(&one.replica.row.id).is_some_and(|archive| archive.chain.is_some());
+        let has_other_copy = has_archive || !one.others.is_empty();
+        if has_other_copy && (is_being_mended(&one.noted) || has_unasked_replica(image, one)) {
             found.unmended.insert(one.replica.row.id);
         }
         if has_doubtful_transaction(image, one, &mut coordinators)? {
@@ -107,7 +110,8 @@ fn has_doubtful_transaction(
         let may_hang =
             image.last_lost_tail(&id) > began_in || has_lost_records(noted) || coordinators.have_lost_records;
         let producer = Producer { id: producer_id, epoch: entry.producer_epoch };
-        if may_hang && !coordinators.will_end(producer, topic, id.partition)? {
+        let begin = Position { leader_epoch: began_in.unwrap_or(-1), offset: first_offset };
+        if may_hang && !coordinators.will_end(producer, begin, topic, id)? {
             return Ok(true);
         }
     }
@@ -138,7 +142,13 @@ impl<'a> Coordinators<'a> {
     }
 
     /// Whether one of them has not finished this producer's transaction in the partition.
-    fn will_end(&mut self, producer: Producer, topic: &str, partition: i32) -> Result<bool, RecordsError> {
+    fn will_end(
+        &mut self,
+        producer: Producer,
+        begin: Position,
+        topic: &str,
+        id: TopicIdPartition,
+    ) -> Result<bool, RecordsError> {
         for replica in std::mem::take(&mut self.unread) {
             let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(at(replica.store.path()))?;
             replay(&runtime, replica, &mut |key, value| self.states.extend(records::read(key, value).ok().flatten()))?;
@@ -152,6 +162,9 @@ impl<'a> Coordinators<'a> {
             }
             Phase::Empty | Phase::Complete(_) => false,
         };
-        Ok(self.states.values().flatten().any(|known| is_unfinished(known) && known.has(topic, partition)))
+        // An older client begins its next transaction with the same epoch.
+        let is_this_one =
+            |known: &Transaction| known.has(topic, id.partition) && !known.receipts.seen(id).has_ended(begin);
+        Ok(self.states.values().flatten().any(|known| is_unfinished(known) && is_this_one(known)))
     }
 }

@@ -98,7 +98,7 @@ impl Receipts {
         self.topics.get(&id.topic_id)?.get(&id.partition)
     }
 
-    pub(super) fn seen(&self, id: TopicIdPartition) -> Seen {
+    pub fn seen(&self, id: TopicIdPartition) -> Seen {
         let receipt = self.get(id);
         let all_since_epoch = if receipt.is_some_and(|one| one.is_last) { Some(0) } else { self.all_since_epoch };
         Seen { topic_id: id.topic_id, end: receipt.map(|one| one.end), all_since_epoch, doubted_since_ms: None }
