@@ -769,15 +769,7 @@ fn old_bugs_are_found() {
 /// The quorum's leader keeps in memory what brokers have of partitions without a leader. After a quick restart it may lead again.
 #[tokio::test(start_paused = true)]
 async fn a_restarted_leader_of_the_quorum_hears_again_what_replicas_have() {
-    let mut world = World::new(1).await;
-    world.heal().await;
-    for id in BROKERS {
-        world.kill(id).await;
-    }
-    world.machines.lock().values_mut().for_each(Machine::lose_power);
-    world.start(1).await;
-    world.start(2).await;
-    sleep(Duration::from_secs(15)).await;
+    let mut world = setbacks::after_power_failure_without_third().await;
     let leader = world.quorum.leader().await.node_id();
     world.kill(leader).await;
     world.end_faults().await;

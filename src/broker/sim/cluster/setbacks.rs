@@ -82,8 +82,8 @@ impl World {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_unclean_election_waits_for_a_replica_that_is_starting_but_not_for_one_that_is_down() {
+/// All machines have lost power, and the elections wait for broker 3.
+pub(super) async fn after_power_failure_without_third() -> World {
     let mut world = World::new(1).await;
     world.heal().await;
     for id in BROKERS {
@@ -93,7 +93,12 @@ async fn an_unclean_election_waits_for_a_replica_that_is_starting_but_not_for_on
     world.start(1).await;
     world.start(2).await;
     sleep(Duration::from_secs(15)).await;
+    world
+}
 
+#[tokio::test(start_paused = true)]
+async fn an_unclean_election_waits_for_a_replica_that_is_starting_but_not_for_one_that_is_down() {
+    let world = after_power_failure_without_third().await;
     let waits = async || {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
         world.quorum.leader().await.ends_of_orphans(|_| true, deadline).await;

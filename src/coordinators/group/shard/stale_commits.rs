@@ -54,7 +54,7 @@ fn is_offline(image: &MetadataImage, key: &OffsetKey) -> bool {
 
 /// Whether the metadata do not know yet where the log went on after its last loss.
 fn awaits_report(image: &MetadataImage, key: &OffsetKey) -> bool {
-    partition_id(image, key).is_some_and(|id| image.last_resumed_loss(&id) < image.last_lost_tail(&id))
+    partition_id(image, key).is_some_and(|id| image.has_unlocated_loss(&id))
 }
 
 impl GroupShard {

@@ -60,7 +60,7 @@ pub fn needed_for_mending(image: &MetadataImage, reports: &DamageReports, id: Br
     ))
 }
 
-/// Says of which partitions the bucket has lost records that this broker may have. One that runs hands them in.
+/// Says of which partitions the bucket has lost records that this broker may have. A running one has been asked for them.
 pub fn needed_for_bucket(image: &MetadataImage, reports: &DamageReports, id: BrokerId) -> Option<String> {
     let is_needed = |partition: &TopicIdPartition, state: &PartitionState| {
         state.replicas.contains(&id)

@@ -107,9 +107,14 @@ impl MetadataImage {
         self.lowest_resumption(id, rewound_in..=LeaderEpoch::MAX).is_none()
     }
 
-    /// Whether the log is only doubted, and no leader has reported where it went on. Mostly it has lost little or nothing.
+    /// Whether no leader has reported yet at which offset the log went on after its last loss.
+    pub fn has_unlocated_loss(&self, id: &TopicIdPartition) -> bool {
+        self.last_resumed_loss(id) < self.last_lost_tail(id)
+    }
+
+    /// The same for a partition that was never rewound. The report may still show that it has lost nothing.
     pub fn awaits_loss_offset(&self, id: &TopicIdPartition) -> bool {
-        self.rewound_in(id).is_none() && self.last_resumed_loss(id) < self.last_lost_tail(id)
+        self.rewound_in(id).is_none() && self.has_unlocated_loss(id)
     }
 
     pub fn has_lost_tails(&self) -> bool {

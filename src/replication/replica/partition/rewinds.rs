@@ -84,7 +84,8 @@ impl Partition {
         Ok(Some((epoch, missed.map_or(end_offset, |offset| offset.max(self.start_offset()).min(end_offset)))))
     }
 
-    /// For a leader: where the log went on after the loss in this epoch. Its epochs forget that when the log start passes it.
+    /// For a leader: the first offset that was written after the loss in this epoch. A higher log start trims the log's
+    /// epochs, so the start of the current epoch counts too.
     pub fn resumed_at(&self, image: &MetadataImage, lost_in: LeaderEpoch) -> Result<Option<i64>, LogError> {
         // A change of the leader sets both under this lock.
         let own_start = {

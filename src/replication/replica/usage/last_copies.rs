@@ -79,8 +79,9 @@ impl Searches {
         }
 
         let is_old = self.began_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL);
-        let has_other_brokers = self.newest.as_ref().is_some_and(|report| report.active_brokers != self.active_brokers);
-        let is_due = is_old || stage.is_emptied || has_other_brokers;
+        let have_brokers_changed =
+            self.newest.as_ref().is_some_and(|report| report.active_brokers != self.active_brokers);
+        let is_due = is_old || stage.is_emptied || have_brokers_changed;
         if is_due && self.running.is_none() {
             let is_first = self.began_at.replace(Instant::now()).is_none();
             self.running = Some(spawn_blocking(move || search(is_first)));

@@ -70,7 +70,7 @@ pub async fn handle(
 /// one would name the log start, and a returning replica would not save the lost records.
 async fn losses_located(broker: &Broker, id: TopicIdPartition) {
     let mut image = broker.cluster.image();
-    while image.last_resumed_loss(&id) < image.last_lost_tail(&id) {
+    while image.has_unlocated_loss(&id) {
         broker.cluster.wait_applied(image.offset() + 1).await;
         image = broker.cluster.image();
     }
