@@ -396,6 +396,11 @@ async fn a_person_decides_if_the_only_marker_may_have_been_in_a_deleted_topic() 
     world.quorum.leader().await.propose(deleted).await.expect("deleted");
     wait_for_ends(&world).await;
     assert!(coordinator(&nodes).is_some() && !has_ended(&world), "the committed transaction is aborted");
+
+    // Offline partitions would not have ended either.
+    let is_led_and_open =
+        |one: &Partition| one.check_leader(-1).is_ok() && one.last_stable_offset() < one.high_watermark();
+    assert_eq!(world.hosted().iter().filter(|(.., one)| is_led_and_open(one)).count(), PARTITIONS as usize);
 }
 
 #[test]
