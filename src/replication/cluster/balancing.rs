@@ -349,8 +349,9 @@ async fn end_moves(voter: &Voter, config: &BrokerConfig) -> Result<(), ClusterEr
     let patience = TARGET_PATIENCE.min(dead_after(config));
     let mut failed: BTreeSet<BrokerId> = image.balancer_moves().filter_map(|(_, running)| running.to).collect();
     failed.retain(|id| voter.observations.lock().has_failed_as_target(*id, patience));
+    let damage = voter.observations.lock().damage_reports(&image);
 
-    let decide = move |image: &MetadataImage| moves::end(image, &failed);
+    let decide = move |image: &MetadataImage| moves::end(image, &failed, &damage);
     if decide(&image).records.is_empty() {
         return Ok(());
     }

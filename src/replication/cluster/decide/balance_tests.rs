@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;
 
+use super::last_copies::DamageReports;
 use super::plan::{Facts, Plan, Step, Usage, plan};
 use super::restarts::QuorumView;
 use super::strays::{Doubt, StrayReport, StrayReports};
@@ -169,7 +170,11 @@ impl Model {
     }
 
     fn end_moves(&mut self, failed: &[BrokerId]) {
-        self.apply(&moves::end(&self.image, &failed.iter().copied().collect()).records);
+        self.end_moves_beside(&DamageReports::default(), failed);
+    }
+
+    fn end_moves_beside(&mut self, damage: &DamageReports, failed: &[BrokerId]) {
+        self.apply(&moves::end(&self.image, &failed.iter().copied().collect(), damage).records);
     }
 
     /// As the controller's loop, with moves that end in any order. Returns the steps that were taken.

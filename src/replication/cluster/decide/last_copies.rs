@@ -10,7 +10,7 @@ use super::reassignments::Reassignment;
 use super::rewinds::complete;
 use crate::cluster::ApiError;
 use crate::cluster::metadata::image::MetadataImage;
-use crate::cluster::metadata::record::PartitionState;
+use crate::cluster::metadata::record::{PartitionState, Replicas};
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// A message names no more partitions than these.
@@ -72,34 +72,50 @@ pub fn needed_for_bucket(image: &MetadataImage, reports: &DamageReports, id: Bro
     ))
 }
 
-/// The brokers that this reassignment drops without any check: they are down, and none takes their place.
-pub fn dropped_unverified(image: &MetadataImage, wish: &Reassignment) -> Vec<BrokerId> {
-    let state = image.topic(&wish.topic).and_then(|topic| topic.partition(wish.partition));
-    let Some((state, target)) = state.zip(wish.replicas.as_ref()) else { return Vec::new() };
-    if !target.iter().all(|id| state.replicas.contains(id)) {
-        return Vec::new();
-    }
+/// The replicas that a reassignment leaves, or its cancellation if there is no `target`.
+fn staying(state: &PartitionState, target: Option<&Replicas>) -> Replicas {
+    let old = || state.replicas.iter().copied().filter(|id| !state.adding().contains(id)).collect();
+    target.cloned().unwrap_or_else(old)
+}
 
-    let dropped = state.replicas.iter().copied().filter(|id| !target.contains(id));
-    dropped.filter(|id| image.broker(*id).is_some() && !image.is_active(*id)).collect()
+/// A broker that is dropped without any check: it is down, and none takes its place.
+fn first_unverified(image: &MetadataImage, state: &PartitionState, staying: &Replicas) -> Option<BrokerId> {
+    let adds_none = staying.iter().all(|id| state.replicas.contains(id));
+    let mut dropped = state.replicas.iter().copied().filter(|id| !staying.contains(id));
+    dropped.find(|id| adds_none && image.broker(*id).is_some() && !image.is_active(*id))
+}
+
+/// Whether [`check_reassignment`] needs the reports.
+pub fn drops_unverified(image: &MetadataImage, wish: &Reassignment) -> bool {
+    let state = image.topic(&wish.topic).and_then(|topic| topic.partition(wish.partition));
+    state.is_some_and(|state| first_unverified(image, state, &staying(state, wish.replicas.as_ref())).is_some())
+}
+
+/// A broker that this change drops although the replicas that stay may wait for its records. They would take its
+/// silence for its answer. Without a `target`, the change cancels the running reassignment.
+pub(super) fn awaited_by_staying(
+    image: &MetadataImage,
+    reports: &DamageReports,
+    id: &TopicIdPartition,
+    target: Option<&Replicas>,
+) -> Option<BrokerId> {
+    let state = image.partition(id)?;
+    let staying = staying(state, target);
+    let is_damaged = |broker: &BrokerId| {
+        reports.silent.contains(broker) || reports.by_broker.get(broker).is_some_and(|usage| usage.damaged.contains(id))
+    };
+    let has_intact_copy = staying.iter().any(|broker| state.isr.contains(broker) && !is_damaged(broker));
+
+    first_unverified(image, state, &staying).filter(|_| staying.iter().any(is_damaged) && !has_intact_copy)
 }
 
 /// # Errors
-/// If the replicas that stay wait for records of such a broker. They would take its silence for its answer.
+/// If the replicas that stay may wait for records of a broker that the reassignment or its cancellation drops.
 pub fn check_reassignment(image: &MetadataImage, reports: &DamageReports, wish: &Reassignment) -> Result<(), ApiError> {
-    let Some(dropped) = dropped_unverified(image, wish).first().copied() else { return Ok(()) };
     let Some(topic_id) = image.topic_id(&wish.topic) else { return Ok(()) };
     let id = TopicIdPartition { topic_id, partition: wish.partition };
+    let Some(dropped) = awaited_by_staying(image, reports, &id, wish.replicas.as_ref()) else { return Ok(()) };
 
-    let is_damaged = |broker: &BrokerId| {
-        reports.silent.contains(broker)
-            || reports.by_broker.get(broker).is_some_and(|usage| usage.damaged.contains(&id))
-    };
-    let is_in_sync = |broker: &BrokerId| image.partition(&id).is_some_and(|state| state.isr.contains(broker));
-    let staying = || wish.replicas.iter().flatten();
-    if !staying().any(is_damaged) || staying().any(|broker| is_in_sync(broker) && !is_damaged(broker)) {
-        return Ok(());
-    }
     Err(ApiError::new(
         ResponseError::InvalidReplicaAssignment,
         format!(

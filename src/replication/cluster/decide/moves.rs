@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::Decision;
+use super::last_copies::{DamageReports, awaited_by_staying};
 use super::plan::{Facts, Plan, Step, is_optional, may_use_vacated, summary};
-use crate::cluster::metadata::balance::{BalanceChange, Move};
+use crate::cluster::metadata::balance::{BalanceChange, Move, NodeMark};
 use crate::cluster::metadata::change::{Conditions, Election, PartitionChange};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::record::{PartitionState, Record};
@@ -177,7 +178,11 @@ pub fn prefer(
 
 /// Forgets complete moves. Cancels those that nobody wants any more, and those to `failed_targets`. The reply has the
 /// cancelled ones.
-pub fn end(image: &MetadataImage, failed_targets: &BTreeSet<BrokerId>) -> Decision<Vec<(TopicIdPartition, Move)>> {
+pub fn end(
+    image: &MetadataImage,
+    failed_targets: &BTreeSet<BrokerId>,
+    damage: &DamageReports,
+) -> Decision<Vec<(TopicIdPartition, Move)>> {
     let mut decision = Decision::unchanged(Vec::new());
     for (id, running) in image.balancer_moves() {
         let state = image.partition(&id).filter(|state| state.is_reassigning());
@@ -188,8 +193,10 @@ pub fn end(image: &MetadataImage, failed_targets: &BTreeSet<BrokerId>) -> Decisi
         if let Some((to, state)) = running.to.zip(state) {
             let is_barred = image.node_mark(to).is_some() || (image.is_vacated(to) && !may_use_vacated(running.goal));
             let is_useless = !is_wanted || failed_targets.contains(&to) || is_barred;
-            // Without a leader, the partial copy may be all that is left.
-            let cancels = is_useless && state.has_leader();
+            let is_given_up = matches!(image.node_mark(to), Some(NodeMark::Leaving(consent)) if consent.lose_records);
+            let is_awaited = !is_given_up && awaited_by_staying(image, damage, &id, None).is_some();
+            // Without a leader, or beside a damaged one, the partial copy may be all that is left.
+            let cancels = is_useless && state.has_leader() && !is_awaited;
             let awaits_backfill = state.is_shrinking() && running.from.is_some_and(|from| state.isr.contains(&from));
             if state.isr.contains(&to) && !awaits_backfill {
                 // An unclean election puts the target into the ISR without completing the reassignment.

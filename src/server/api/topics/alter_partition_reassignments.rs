@@ -98,7 +98,7 @@ async fn check_all(broker: &Broker, wishes: &[Reassignment]) -> Vec<Result<(), A
         results.extend(checks.await);
     }
 
-    if wishes.iter().any(|wish| !last_copies::dropped_unverified(&image, wish).is_empty()) {
+    if wishes.iter().any(|wish| last_copies::drops_unverified(&image, wish)) {
         // Only the active controller has reports, and on any other node the proposal fails too.
         let reports = broker.cluster.reported_damage(true).await.unwrap_or_default();
         for (result, wish) in results.iter_mut().zip(wishes).filter(|(result, _)| result.is_ok()) {

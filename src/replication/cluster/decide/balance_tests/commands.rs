@@ -406,6 +406,25 @@ fn a_cancelled_move_leaves_the_replicas_as_they_were() {
 }
 
 #[test]
+fn a_move_is_not_cancelled_while_a_damaged_leader_waits_for_its_target() {
+    let mut model = Model::new(1, 2);
+    model.assign_topic(2, &[1], GB);
+    let id = model.begin_next()[0].id;
+    model.stop(2);
+    let usage = Usage { damaged: [id].into(), ..Usage::default() };
+    let damage = DamageReports { by_broker: [(1, Arc::new(usage))].into(), ..DamageReports::default() };
+
+    for reports in [&damage, &DamageReports { silent: [1].into(), ..DamageReports::default() }] {
+        model.end_moves_beside(reports, &[2]);
+        assert!(model.replicas(id).contains(&2));
+    }
+
+    model.apply(&brokers::unregister(&model.image, 2).records);
+    model.end_moves_beside(&damage, &[2]);
+    assert_eq!(model.replicas(id), [1]);
+}
+
+#[test]
 fn people_win_over_the_balancer() {
     let mut model = Model::new(1, 2);
     model.assign_topic(2, &[1], GB);
