@@ -383,6 +383,7 @@ impl ShareLeaders {
     ) -> Result<Taken, ReplicaError> {
         let Ok(reading) = led.reading.try_lock() else { return Ok(Taken::default()) };
         led.partition.check_leader(led.leader_epoch)?;
+        led.partition.check_rewind_located()?;
         let (records, acquired) = loop {
             let from_offset = {
                 let mut delivery = led.delivery.lock();

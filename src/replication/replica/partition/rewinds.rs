@@ -163,6 +163,22 @@ impl Partition {
         if self.awaits_archive_after_rewind() { Err(self.not_leader()) } else { Ok(()) }
     }
 
+    /// Consumers wait until the metadata say where a rewound log went on. Another unclean election may bring the old log
+    /// back, and only this log knows from where they must read again then. May block for an index read.
+    pub fn check_rewind_located(&self) -> Result<(), ReplicaError> {
+        let rewound_in = self.rewound_in.load(Ordering::Acquire);
+        let is_unlocated = |tail: &LostTail| tail.leader_epoch == rewound_in && tail.resumed_at.is_none();
+        if rewound_in == 0 || !self.lost_tails.lock().iter().any(is_unlocated) {
+            return Ok(());
+        }
+
+        // A log without epochs cannot report.
+        match self.log.end_offset_for_epoch(rewound_in - 1)? {
+            Some(_) => Err(self.not_leader()),
+            None => Ok(()),
+        }
+    }
+
     /// Before a truncation. Compaction may have removed older values in favour of the records that go, and the leader
     /// still has those values. Returns true if so. Then [`Self::resume_following`] or a restart has the mender copy them.
     pub(super) async fn plan_refill(&self, cut: i64) -> Result<bool, LogError> {

@@ -377,6 +377,19 @@ async fn a_loss_counts_as_missed_until_it_is_known_to_lie_above_this_log() {
 }
 
 #[tokio::test]
+async fn consumers_wait_until_a_rewind_is_located() {
+    let (_store, partition) = fixture();
+    partition.set_leadership(&led_by(ME, 2, 1, 1));
+    append(&partition).unwrap().done().await.unwrap();
+
+    for (rewound_in, resumed_at, must_wait) in [(Some(2), None, true), (Some(2), Some(0), false), (None, None, false)] {
+        partition.set_rewound_in(rewound_in);
+        partition.set_lost_tails(&[LostTail { leader_epoch: 2, resumed_at, is_at_log_start: false }]);
+        assert_eq!(partition.check_rewind_located().is_err(), must_wait, "{rewound_in:?} {resumed_at:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_leader_knows_where_it_went_on_after_its_log_start_has_passed_that() {
     let (_store, partition) = fixture();
     for (leader_epoch, records) in [(0, 1), (2, 3)] {

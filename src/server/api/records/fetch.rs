@@ -80,9 +80,10 @@ struct Params {
 impl Params {
     fn check(&self, partition: &Partition, current_leader_epoch: i32) -> Result<(), ReplicaError> {
         match self.leader_only {
-            true => partition.check_leader(current_leader_epoch).map(|_| ()),
-            false => partition.check_readable(current_leader_epoch),
+            true => partition.check_leader(current_leader_epoch).map(|_| ())?,
+            false => partition.check_readable(current_leader_epoch)?,
         }
+        if self.follower.is_none() { partition.check_rewind_located() } else { Ok(()) }
     }
 
     /// Where a consumer must go that has chosen this follower (KIP-392), and asks for an offset that it lacks.
