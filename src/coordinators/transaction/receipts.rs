@@ -144,6 +144,11 @@ impl Receipts {
         }
     }
 
+    /// The topics that still existed when the last transaction ended.
+    pub(super) fn topic_ids(&self) -> impl Iterator<Item = &Uuid> {
+        self.topics.keys()
+    }
+
     pub(super) fn retain_topics(&mut self, exists: impl Fn(&Uuid) -> bool) {
         self.topics.retain(|id, _| exists(id));
     }

@@ -83,8 +83,8 @@ impl Findings {
     }
 
     /// A partition that is deleted before it has answered may have had the only marker of these open transactions.
-    fn note_deletions(&mut self, open: &[(Arc<str>, Arc<Transaction>)], has_deleted: impl Fn(&Partitions) -> bool) {
-        for (id, loaded) in open.iter().filter(|(_, loaded)| has_deleted(&loaded.partitions)) {
+    fn note_deletions(&mut self, open: &[(Arc<str>, Arc<Transaction>)], has_deleted: impl Fn(&Transaction) -> bool) {
+        for (id, loaded) in open.iter().filter(|(_, loaded)| has_deleted(loaded)) {
             self.behind.entry(Arc::clone(id)).or_insert(Behind { loaded: Arc::clone(loaded), is_committed: None });
         }
     }
@@ -125,6 +125,12 @@ fn search(image: &MetadataImage, loaded: &Transaction, partition: TopicIdPartiti
         producer_epoch: loaded.producer.epoch,
         seen: needs_receipts.then(|| loaded.receipts.seen(partition)),
     })
+}
+
+/// An older client's receipts also show a member that has been created again, and topics that lost records may have added.
+fn has_used_deleted_topic(image: &MetadataImage, loaded: &Transaction) -> bool {
+    loaded.partitions.keys().any(|name| image.topic(name).is_none())
+        || loaded.receipts.topic_ids().any(|id| image.topic_by_id(id).is_none())
 }
 
 fn by_name(image: &MetadataImage, ids: &BTreeSet<TopicIdPartition>) -> Partitions {
@@ -171,8 +177,7 @@ impl TransactionCoordinator {
         let open: Vec<_> = open.filter(|(id, _)| findings.doubted.contains(id)).cloned().collect();
 
         let mut unheard = if survey.loaded.is_empty() { BTreeSet::new() } else { self.all_partitions() };
-        let is_deleted = |topic: &Arc<str>| self.markers.brokers.cluster.image().topic(topic).is_none();
-        findings.note_deletions(&open, |members| members.keys().any(is_deleted));
+        findings.note_deletions(&open, |loaded| has_used_deleted_topic(&self.markers.brokers.cluster.image(), loaded));
 
         let mut pause = Duration::ZERO;
         let mut warned_at = Instant::now();

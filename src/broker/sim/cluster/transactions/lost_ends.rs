@@ -403,6 +403,43 @@ async fn a_person_decides_if_the_only_marker_may_have_been_in_a_deleted_topic() 
     assert_eq!(world.hosted().iter().filter(|(.., one)| is_led_and_open(one)).count(), PARTITIONS as usize);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_person_decides_if_a_topic_of_the_producer_was_replaced_before_the_survey() {
+    let (mut world, nodes) = start([&[1], &[2], &[2]]).await;
+    let with_marker = create(&world, "invoices", &[&[3]]).await;
+    let add_invoices = async |writer: &Writer| {
+        let invoices: Partitions = [("invoices".into(), [0].into())].into();
+        let added = coordinator(&nodes).expect("one").add(&ID.into(), writer.producer, invoices, writer.version).await;
+        added.expect("added");
+    };
+    // Only older clients get receipts.
+    let mut writer = Writer::start(&nodes, 0).await;
+    add_invoices(&writer).await;
+    writer.end(true).await.expect("committed");
+    sleep(Duration::from_secs(1)).await;
+
+    writer.write(0).await.expect("written");
+    add_invoices(&writer).await;
+    let undecided = [1, 2].map(|id| (id, world.copy_of(id)));
+    writer.end(true).await.expect("committed");
+    sleep(Duration::from_secs(1)).await;
+
+    let deleted = move |_: &_| Decision { records: vec![Record::TopicDeleted { id: with_marker }], reply: () };
+    world.quorum.leader().await.propose(deleted).await.expect("deleted");
+    create(&world, "invoices", &[&[3]]).await;
+    for id in BROKERS {
+        world.kill(id).await;
+    }
+    world.machines.lock().extend(undecided);
+    for id in BROKERS {
+        world.start(id).await;
+    }
+    start_ending_hanging(&nodes);
+
+    wait_for_ends(&world).await;
+    assert!(coordinator(&nodes).is_some() && !has_ended(&world), "the committed transaction is aborted");
+}
+
 #[test]
 fn logs_that_lose_nothing_need_no_person() {
     for (moment, then) in [(NEXT, Then::Restarts), (NEXT + DECIDED, Then::GoesOn)] {
