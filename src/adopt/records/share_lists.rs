@@ -18,10 +18,10 @@ use crate::group::share::topics::ShareTopics;
 use crate::protocol::records::RecordReader;
 use crate::share::records::Loaded as StateRecord;
 use crate::store::RecordStore;
-use crate::types::TopicIdPartition;
 use crate::types::limits::DECOMPRESSED_BATCH_MAX_BYTES;
 use crate::types::share_partition::{NOT_BEGUN, SharePartitionId};
 use crate::types::topic_name::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC};
+use crate::types::{LeaderEpoch, TopicIdPartition};
 use crate::{group, share};
 
 type Positions = BTreeSet<SharePartitionId>;
@@ -93,8 +93,19 @@ type Apply<'a> = &'a mut dyn FnMut(&[u8], Option<&[u8]>);
 
 /// Gives it the key and the value of each record.
 pub(super) fn replay(runtime: &Runtime, replica: &Replica<'_>, apply: Apply<'_>) -> Result<(), RecordsError> {
+    replay_since(runtime, replica, LeaderEpoch::MIN, apply)
+}
+
+/// Leaves out what the leaders before `first_epoch` have written.
+pub(super) fn replay_since(
+    runtime: &Runtime,
+    replica: &Replica<'_>,
+    first_epoch: LeaderEpoch,
+    apply: Apply<'_>,
+) -> Result<(), RecordsError> {
     replica.has_batch(runtime, replica.row.log_end_offset, &mut |batch| {
-        if batch.header.attributes.is_control() || batch.header.record_count == 0 {
+        let header = &batch.header;
+        if header.attributes.is_control() || header.record_count == 0 || header.leader_epoch < first_epoch {
             return Ok(false);
         }
 

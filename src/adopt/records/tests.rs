@@ -25,6 +25,8 @@ use crate::replica::rows;
 use crate::store::disk::{DiskStore, StoreOptions};
 use crate::store::sim::Random;
 use crate::store::{Append, Durability, LocalId, ReadRequest, RecordStore, StateKind, StateRow, Write};
+use crate::transaction::records;
+use crate::transaction::state::{Begun, Phase, Transaction};
 use crate::types::TopicIdPartition;
 use crate::types::crc::crc32c;
 
@@ -141,8 +143,11 @@ fn read(store: &dyn RecordStore, from_offset: i64) -> Result<Vec<u8>, StoreError
 }
 
 fn write(store: &dyn RecordStore, write: Write) {
+    submit(store, write.at(store.partitions().unwrap()[0].local_id));
+}
+
+fn submit(store: &dyn RecordStore, write: Write) {
     let (sender, receiver) = std::sync::mpsc::channel();
-    let write = write.at(store.partitions().unwrap()[0].local_id);
     store.submit(write, Durability::Written, Box::new(move |result| sender.send(result).unwrap())).unwrap();
     receiver.recv().unwrap().unwrap();
 }
@@ -591,5 +596,54 @@ fn kafka_gets_an_open_transaction_only_if_nothing_was_lost_beside_it() {
 
         let found = unsettled(&[store], &image_with(&records), 1).unwrap();
         assert_eq!(found.with_doubtful_transaction.contains(&id), is_doubtful, "{said}");
+    }
+}
+
+/// Adds a replica of `__transaction_state` that has the producer's open transaction, from this leader epoch.
+fn add_coordinator(store: &dyn RecordStore, id: TopicIdPartition, leader_epoch: i32) {
+    let Ok(Begun::Ready(empty)) = Transaction::begin(None, None, 60_000, Some(7), 0) else { panic!("a new id") };
+    let open = Transaction { phase: Phase::Ongoing, partitions: [("t".into(), [0].into())].into(), ..empty };
+    let record = records::record("shop", &open, 2).unwrap();
+    let mut builder = BatchBuilder::default();
+    builder.add(0, Some(&record.key), record.value.as_deref(), &[]);
+    let mut batch = builder.build().unwrap();
+    stamp(&mut batch, 0, leader_epoch, TimestampType::CreateTime, 0).unwrap();
+
+    let local_id = store.allocate().unwrap();
+    let append = Append {
+        local_id,
+        base_offset: 0,
+        last_offset: 0,
+        leader_epoch,
+        max_timestamp_ms: 0,
+        batches: batch.to_vec().into(),
+        state: Vec::new(),
+        may_leave_gap: false,
+        may_use_reserve: false,
+        checked_end: None,
+    };
+    submit(store, Write::Create { local_id, id });
+    submit(store, Write::Append(append));
+}
+
+#[test]
+fn a_coordinator_vouches_for_an_open_transaction_only_if_it_cannot_lack_the_decision() {
+    let id = TopicIdPartition { topic_id: Uuid::max(), partition: 0 };
+    let coordinator = TopicIdPartition { topic_id: Uuid::from_u128(9), partition: 0 };
+
+    for (isr, written_in, is_doubtful) in [([1], 5, false), ([1], 4, true), ([2], 5, true)] {
+        let state = PartitionState::new([1, 2].into_iter().collect(), isr.into_iter().collect()).unwrap();
+        let partitions = vec![PartitionState { leader_epoch: 5, ..state }];
+        let image = image_with(&[
+            Record::TopicCreated { id: coordinator.topic_id, name: "__transaction_state".into(), partitions },
+            Record::LogsDoubted { partitions: vec![coordinator] },
+            Record::TailsDoubted { partitions: vec![id] },
+        ]);
+        let volume = Volume::with(&files(true));
+        let store = volume.adopt();
+        add_coordinator(&*store, coordinator, written_in);
+
+        let found = unsettled(&[store], &image, 1).unwrap();
+        assert_eq!(found.with_doubtful_transaction.contains(&id), is_doubtful, "{isr:?} {written_in}");
     }
 }

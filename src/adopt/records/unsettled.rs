@@ -4,9 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::back::{Replica, epochs_of, replicas};
-use super::share_lists::replay;
+use super::share_lists::replay_since;
 use super::{RecordsError, at};
 use crate::cluster::MetadataImage;
+use crate::cluster::decide::rewinds::complete;
 use crate::log::last_markers::Position;
 use crate::log::producers::{ProducerEntry, producer_id_of};
 use crate::replica::partition::GivenUp;
@@ -15,7 +16,7 @@ use crate::store::{RecordStore, StateKind};
 use crate::transaction::records;
 use crate::transaction::state::{Phase, Producer, Transaction};
 use crate::types::topic_name::{SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC, is_internal};
-use crate::types::{BrokerId, TopicIdPartition};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Unsettled {
@@ -49,7 +50,7 @@ pub fn unsettled(
     }
 
     let mut found = Unsettled::default();
-    let mut coordinators = Coordinators::of(image, &assigned);
+    let mut coordinators = Coordinators::of(image, &assigned, own_id);
     for one in &assigned {
         let has_archive = image.archive(&one.replica.row.id).is_some_and(|archive| archive.chain.is_some());
         let has_other_copy = has_archive || !one.others.is_empty();
@@ -121,21 +122,22 @@ fn has_doubtful_transaction(
 /// What this node knows of `__transaction_state`.
 struct Coordinators<'a> {
     have_lost_records: bool,
-    /// The replicas here that have lost nothing, until they are read.
-    unread: Vec<&'a Replica<'a>>,
+    /// The replicas here that are in sync, until they are read. Each has the epoch since which it has surely lost nothing.
+    unread: Vec<(&'a Replica<'a>, LeaderEpoch)>,
     /// By transactional id.
     states: HashMap<Arc<str>, Option<Transaction>>,
 }
 
 impl<'a> Coordinators<'a> {
-    fn of(image: &MetadataImage, assigned: &'a [Assigned<'a>]) -> Self {
+    fn of(image: &MetadataImage, assigned: &'a [Assigned<'a>], own_id: BrokerId) -> Self {
         let mut found = Self { have_lost_records: false, unread: Vec::new(), states: HashMap::new() };
-        for (id, _) in image.topic(TRANSACTION_STATE_TOPIC).into_iter().flat_map(|topic| topic.partitions_by_id()) {
+        for (id, state) in image.topic(TRANSACTION_STATE_TOPIC).into_iter().flat_map(|topic| topic.partitions_by_id()) {
             let here = assigned.iter().find(|one| one.replica.row.id == id);
             if image.rewound_in(&id).is_some() || here.is_some_and(|here| has_lost_records(&here.noted)) {
                 found.have_lost_records = true;
-            } else {
-                found.unread.extend(here.map(|here| &here.replica));
+            } else if complete(state).any(|broker| *broker == own_id) {
+                let first_epoch = image.doubted_in(&id).unwrap_or(LeaderEpoch::MIN);
+                found.unread.extend(here.map(|here| (&here.replica, first_epoch)));
             }
         }
         found
@@ -149,9 +151,11 @@ impl<'a> Coordinators<'a> {
         topic: &str,
         id: TopicIdPartition,
     ) -> Result<bool, RecordsError> {
-        for replica in std::mem::take(&mut self.unread) {
+        for (replica, first_epoch) in std::mem::take(&mut self.unread) {
             let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(at(replica.store.path()))?;
-            replay(&runtime, replica, &mut |key, value| self.states.extend(records::read(key, value).ok().flatten()))?;
+            replay_since(&runtime, replica, first_epoch, &mut |key, value| {
+                self.states.extend(records::read(key, value).ok().flatten());
+            })?;
         }
 
         let is_unfinished = |known: &Transaction| match known.phase {

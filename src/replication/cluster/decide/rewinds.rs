@@ -51,7 +51,7 @@ fn record(partitions: Vec<TopicIdPartition>) -> Option<Record> {
 }
 
 /// The replicas that have all committed records.
-pub(super) fn complete(state: &PartitionState) -> impl Iterator<Item = &BrokerId> {
+pub fn complete(state: &PartitionState) -> impl Iterator<Item = &BrokerId> {
     state.isr.iter().chain(state.rare.iter().flat_map(|rare| &rare.eligible_leader_replicas))
 }
 
