@@ -189,6 +189,10 @@ def test_a_former_replica_stays_if_the_only_one_goes_back_to_a_snapshot() -> Non
         create(quorum, "records", "2:3")
         write(quorum, "records", "first")
         with rolled_back(restored):
+            # The snapshot lacks the epochs of these elections.
+            for replicas in ([3, 2], [2, 3]):
+                reassign(quorum, "--execute", replicas)
+                tool("leader-election", "--election-type", "preferred", "--topic", "records", "--partition", 0, node=quorum)
             write(quorum, "records", "second")
             # Its next fetch tells the follower that those are committed.
             write(quorum, "records", "third")
@@ -206,6 +210,8 @@ def test_a_former_replica_stays_if_the_only_one_goes_back_to_a_snapshot() -> Non
         resume(former)
         eventually("it stays", lambda: stays in former.log, 30)
         assert former.stop() == 0
+        # Then the leader's missing epoch could pass for compaction.
+        tool("configs", "--alter", "--topic", "records", "--add-config", "cleanup.policy=compact,min.compaction.lag.ms=3600000", node=quorum)
         cluster.restart(former)
         eventually("it stays after a restart", lambda: former.log.count(stays) == 2, 30)
 

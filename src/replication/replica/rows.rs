@@ -23,8 +23,12 @@ pub const SECOND_COPY: &[u8] = b"second-copy";
 /// 1 if a stray may have records that its partition lacks, and 0 if not. Without a 0, a person must name its topic too:
 /// 0.2.0 writes no such row.
 pub const LAST_COPY: &[u8] = b"last-copy";
+/// Set on a stray while the leader's log lacks its end (`manager/strays/lost_ends.rs`).
+pub const LEADER_LACKS_END: &[u8] = b"leader-lacks-end";
 /// Set on the unfinished copy of a move that has ended. No start continues that move.
 pub const MOVE_ENDED: &[u8] = b"move-ended";
+/// Set on the copy of a move that no person has asked for. The number is its size that keeps to the balancer's rate.
+pub const MOVE_UNASKED: &[u8] = b"move-unasked";
 /// An epoch after the partition's last lost tail whose leader had all records of this log.
 pub const MATCHED_EPOCH: &[u8] = b"matched-epoch";
 /// The high watermark at the last append or checkpoint, of a partition with several replicas.

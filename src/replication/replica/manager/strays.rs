@@ -40,7 +40,7 @@ use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
-use super::super::rows::{self, CREATED_AT, LAST_COPY, SECOND_COPY, STRAY_KEPT, STRAY_SINCE, row};
+use super::super::rows::{self, CREATED_AT, LAST_COPY, LEADER_LACKS_END, SECOND_COPY, STRAY_KEPT, STRAY_SINCE, row};
 use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
 use crate::bucket::BucketError;
 use crate::client::calls::CallError;
@@ -230,7 +230,9 @@ impl ReplicaManager {
                 && (has_moved_away || rows.number(CREATED_AT).is_some_and(has_seen));
             let may_be_newer = recognised.is_none() || old_mark == Some(KEPT_IN_RESTORE);
             let is_marked_as_last = rows.number(LAST_COPY).map(|mark| mark != 0);
-            let stray = Stray { may_be_newer, is_marked_as_last, ..Stray::new(since_ms.unwrap_or(now_ms), is_over) };
+            let checks = Checks { has_lost_end: rows.number(LEADER_LACKS_END).is_some(), ..Checks::default() };
+            let new = Stray::new(since_ms.unwrap_or(now_ms), is_over);
+            let stray = Stray { may_be_newer, is_marked_as_last, checks, ..new };
 
             let mark = if may_be_newer { Some(KEPT_IN_RESTORE) } else { (!is_over).then_some(1) };
             if since_ms.is_none() || mark != old_mark {
@@ -473,8 +475,8 @@ impl ReplicaManager {
 
     /// The metadata contains a partition that was set aside.
     pub(super) fn unmark(&self, found: &Found) {
-        let no_marks =
-            vec![row(STRAY_SINCE, None), row(STRAY_KEPT, None), row(SECOND_COPY, None), row(LAST_COPY, None)];
+        let marks = [STRAY_SINCE, STRAY_KEPT, SECOND_COPY, LAST_COPY, LEADER_LACKS_END];
+        let no_marks = marks.map(|name| row(name, None)).into();
         self.store_marks(found, no_marks, "a partition that was set aside is in use again, but its mark could not be removed; the next start removes it");
     }
 

@@ -10,6 +10,7 @@ use super::{Found, ReplicaManager};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::log::LogError;
 use crate::log::epochs::Epochs;
+use crate::replica::rows::{LEADER_LACKS_END, row};
 use crate::store::StateKind;
 use crate::types::LeaderEpoch;
 
@@ -53,6 +54,11 @@ impl ReplicaManager {
             false => (0..end_offset).contains(&answer.end_offset),
         };
         self.change_checks(&id, |checks| checks.has_lost_end = is_lost);
+        if is_lost != was_lost {
+            // After a change to `compact`, a later start could not find it again.
+            let mark = row(LEADER_LACKS_END, is_lost.then_some(1));
+            self.store_marks(found, vec![mark], "cannot note whether the leader lacks a former replica's end");
+        }
         if is_lost {
             self.report_missed_rewind(image, &id);
         }
