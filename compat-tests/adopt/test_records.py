@@ -15,6 +15,7 @@ from content import client, observe, results, values, write
 from harness import LIMIT_S, Kind, Site, ottla, until
 
 IS_LONG = bool(os.environ.get("OTTLA_TEST_LONG"))
+SHORT_OFFSETS_RETENTION = {"offsets.retention.minutes": "5", "offsets.retention.check.interval.ms": "50"}
 FIRST = f"{0:020}.log"
 
 
@@ -144,16 +145,37 @@ def test_a_batch_that_kafka_has_stored_is_a_duplicate(site: Site) -> None:
 
 
 def test_the_retention_of_offsets_begins_at_the_adoption(site: Site) -> None:
-    """The offset was committed when the volume was made. A group without offsets shows that the check has run."""
-    site.node.changes |= {"offsets.retention.minutes": "5", "offsets.retention.check.interval.ms": "50"}
+    site.node.changes |= SHORT_OFFSETS_RETENTION
     with site.ottla():
-        assert content.position(site.bootstrap) == 42
-        member = Consumer(client(site.bootstrap, {"group.id": "passing", "enable.auto.commit": False}))
-        member.subscribe(["empty"])
-        until("the group", lambda: member.poll(0.05) or member.assignment())
-        member.close()
-        until("the check", lambda: "passing" not in ottla("consumer-groups", "--bootstrap-server", site.bootstrap, "--list"))
-        assert content.position(site.bootstrap) == 42
+        check_old_offset_stays(site)
+
+
+@volumes("4.3-three")
+def test_a_coordinator_with_a_new_disk_knows_the_time_of_the_adoption(site: Site) -> None:
+    for node in site.nodes:
+        node.changes |= SHORT_OFFSETS_RETENTION
+    shutil.rmtree(site.node.folders[0])
+    ottla("storage", "format", "-t", site.expected["cluster_id"], "-c", site.node.properties())
+
+    with site.ottla():
+        until("all replicas in sync", lambda: content.is_in_sync(site))
+        plan = site.folder / "plan.json"
+        partitions = [{"topic": "__consumer_offsets", "partition": index, "replicas": [1, 2, 3]} for index in range(3)]
+        plan.write_text(json.dumps({"version": 1, "partitions": partitions}))
+        ottla("reassign-partitions", "--bootstrap-server", site.bootstrap, "--reassignment-json-file", str(plan), "--execute")
+        ottla("leader-election", "--bootstrap-server", site.bootstrap, "--election-type", "preferred", "--all-topic-partitions")
+        check_old_offset_stays(site)
+
+
+def check_old_offset_stays(site: Site) -> None:
+    """The offset was committed when the volume was made. A group without offsets shows that the check has run."""
+    assert content.position(site.bootstrap) == 42
+    member = Consumer(client(site.bootstrap, {"group.id": "passing", "enable.auto.commit": False}))
+    member.subscribe(["empty"])
+    until("the group", lambda: member.poll(0.05) or member.assignment())
+    member.close()
+    until("the check", lambda: "passing" not in ottla("consumer-groups", "--bootstrap-server", site.bootstrap, "--list"))
+    assert content.position(site.bootstrap) == 42
 
 
 @volumes("4.3", "2.8")

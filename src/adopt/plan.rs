@@ -11,8 +11,8 @@ use super::metadata::{Metadata, derived_id};
 use super::records::{self, KafkaLog, Survey, Target};
 use super::{AdoptError, Say, failed, kraft, now_ms, progress, refuse, settings, some_of, space, zookeeper};
 use crate::cluster::decide::features::METADATA_VERSION;
-use crate::cluster::metadata::adopted_brokers;
 use crate::cluster::metadata::apply::apply;
+use crate::cluster::metadata::{adopted_brokers, adoption_time};
 use crate::cluster::{ConfigResource, Delta, Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::container::APACHE_CLUSTER_ID;
@@ -294,6 +294,7 @@ impl Plan {
         apply(&mut image, &records, &mut Delta::default()).map_err(failed)?;
 
         records.extend(adopted_brokers::await_all(&image));
+        records.push(adoption_time::record(now_ms()));
         Ok(Inheritance { position: self.metadata.position, records })
     }
 

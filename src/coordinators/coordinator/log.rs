@@ -130,7 +130,7 @@ pub trait CoordinatorLog: Send + Sync + 'static {
         false
     }
 
-    /// When this broker adopted the partition from Kafka, if it did.
+    /// When the partition was adopted from Kafka, if it was.
     fn adopted_at_ms(&self, _partition: i32) -> Result<Option<i64>, LoadError> {
         Ok(None)
     }

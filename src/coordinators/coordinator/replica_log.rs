@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::internal_topic;
 use super::log::{AppendError, Batch, BoxFuture, CoordinatorLog, LoadChunk, LoadError, TopicUnavailable};
 use crate::cluster::MetadataImage;
+use crate::cluster::metadata::adoption_time;
 use crate::config::BrokerConfig;
 use crate::log::LogError;
 use crate::log::append::BatchInfo;
@@ -122,11 +123,11 @@ impl CoordinatorLog for ReplicaLog {
     }
 
     fn adopted_at_ms(&self, partition: i32) -> Result<Option<i64>, LoadError> {
-        let topic_id = self.quorum_leader.cluster.image().topic_id(self.topic);
-        let Some(found) = topic_id.and_then(|id| self.replicas.partition(id, partition)) else { return Ok(None) };
-        let place = found.log().place();
+        let image = self.quorum_leader.cluster.image();
+        let found = image.topic_id(self.topic).and_then(|id| self.replicas.partition(id, partition));
+        let Some(place) = found.map(|found| found.log().place()) else { return Ok(None) };
         let rows = rows::read(&*place.store, place.local_id).map_err(|error| LoadError::Storage(error.to_string()))?;
-        Ok(rows.number(rows::ADOPTED_AT))
+        Ok(rows.number(rows::ADOPTED_AT).max(adoption_time::get(&image)))
     }
 
     fn has_lost_records(&self, partition: i32) -> bool {

@@ -2,6 +2,7 @@
 
 pub mod address_ranges;
 pub mod adopted_brokers;
+pub mod adoption_time;
 pub mod apply;
 pub mod archive;
 pub mod balance;
