@@ -117,7 +117,7 @@ impl Balancer {
         let partition = Arc::clone(partition);
         // In a task, because a start that is dropped halfway would leave a future replica behind.
         let start = tokio::spawn(async move {
-            if let Err(error) = replicas.move_to(&partition, directory).await {
+            if let Err(error) = replicas.move_for_space(&partition, directory).await {
                 warn!(topic = %partition.topic(), to = %log_dir, %error, "cannot move a replica out of a nearly full log directory");
             }
         });

@@ -6,7 +6,6 @@ use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
@@ -54,8 +53,9 @@ struct Shared {
 pub struct Move {
     pub partition: Arc<Partition>,
     pub future: FutureLog,
-    /// Up to this size, the copy also keeps to `ottla.balance.rate.bytes`. Not beyond, or it might never catch up.
-    balanced_bytes: AtomicU64,
+    /// Set if no person has asked for the move. Up to this size, the copy also keeps to `ottla.balance.rate.bytes`. Not
+    /// beyond, or it might never catch up.
+    balanced_bytes: Option<u64>,
     is_cancelled: watch::Sender<bool>,
     /// Closes when the move has ended.
     over: watch::Receiver<()>,
@@ -112,15 +112,9 @@ impl Moves {
         self.wanted_directories.lock().remove(id)
     }
 
-    fn start(&self, partition: Arc<Partition>, future: FutureLog) {
+    fn start(&self, partition: Arc<Partition>, future: FutureLog, balanced_bytes: Option<u64>) {
         let (ends, over) = watch::channel(());
-        let begun = Arc::new(Move {
-            partition,
-            future,
-            balanced_bytes: AtomicU64::new(0),
-            is_cancelled: watch::Sender::new(false),
-            over,
-        });
+        let begun = Arc::new(Move { partition, future, balanced_bytes, is_cancelled: watch::Sender::new(false), over });
         self.shared.under_way.lock().insert(begun.partition.id(), Arc::clone(&begun));
         let shared = Arc::clone(&self.shared);
         self.spawn(async move {
@@ -211,7 +205,7 @@ impl Shared {
                 target.count_copied(copied.bytes);
             }
             copied_bytes += copied.bytes;
-            let is_balanced = copied_bytes < moving.balanced_bytes.load(Ordering::Relaxed);
+            let is_balanced = moving.balanced_bytes.is_some_and(|balanced_bytes| copied_bytes < balanced_bytes);
             let bytes_per_s = || {
                 let config = self.config.load();
                 let most = if is_balanced { config.balance_rate_bytes } else { i64::MAX };
@@ -247,6 +241,25 @@ impl ReplicaManager {
 
     /// Starts to move a replica to another log directory. Ends a move to any other directory. Returns when the future replica exists.
     pub async fn move_to(&self, partition: &Arc<Partition>, directory: usize) -> Result<(), StoreError> {
+        self.begin_move(partition, directory, None).await
+    }
+
+    /// As [`Self::move_to`], at `ottla.balance.rate.bytes`.
+    pub async fn move_for_balance(&self, partition: &Arc<Partition>, directory: usize) -> Result<(), StoreError> {
+        self.begin_move(partition, directory, Some(partition.log().size_bytes())).await
+    }
+
+    /// As [`Self::move_to`], because the replica's directory is nearly full.
+    pub async fn move_for_space(&self, partition: &Arc<Partition>, directory: usize) -> Result<(), StoreError> {
+        self.begin_move(partition, directory, Some(0)).await
+    }
+
+    async fn begin_move(
+        &self,
+        partition: &Arc<Partition>,
+        directory: usize,
+        balanced_bytes: Option<u64>,
+    ) -> Result<(), StoreError> {
         let Some(target) = self.options.stores.get(directory) else { return Err(StoreError::Closed) };
         let (id, log) = (partition.id(), partition.log());
         let _one_at_a_time = self.moves.requests.lock().await;
@@ -266,23 +279,17 @@ impl ReplicaManager {
         check_space(target)?;
         let future = FutureLog::create(Arc::clone(log), target.clone()).await?;
         info!(topic = %partition.topic(), partition = id.partition, to = %target.path().display(), "moving a replica to another log directory");
-        self.moves.start(Arc::clone(partition), future);
-        Ok(())
-    }
-
-    /// As [`Self::move_to`], at `ottla.balance.rate.bytes`.
-    pub async fn move_for_balance(&self, partition: &Arc<Partition>, directory: usize) -> Result<(), StoreError> {
-        self.move_to(partition, directory).await?;
-        if let Some(moving) = self.moves.shared.under_way.lock().get(&partition.id()) {
-            moving.balanced_bytes.store(partition.log().size_bytes(), Ordering::Relaxed);
+        if let Some(balanced_bytes) = balanced_bytes {
+            unfinished_copy::mark_as_unasked(&future, balanced_bytes);
         }
+        self.moves.start(Arc::clone(partition), future, balanced_bytes);
         Ok(())
     }
 
-    /// Ends the moves of [`Self::move_for_balance`] to this directory. A person who empties it does not know of them.
-    pub fn cancel_balancing_into(&self, store: &Arc<dyn RecordStore>) {
+    /// Ends the moves to this directory that the broker has begun by itself. A person who empties it does not know of them.
+    pub fn cancel_unasked_moves_into(&self, store: &Arc<dyn RecordStore>) {
         for moving in self.moves() {
-            if moving.future.is_in(store) && moving.balanced_bytes.load(Ordering::Relaxed) > 0 {
+            if moving.future.is_in(store) && moving.balanced_bytes.is_some() {
                 moving.cancel();
             }
         }
@@ -309,7 +316,8 @@ impl ReplicaManager {
                 self.moves.spawn(async move { unfinished_copy::discard(&partition, &future).await });
             } else {
                 info!(topic = %partition.topic(), partition = partition.id().partition, to = %store.path().display(), "continuing to move a replica to another log directory");
-                self.moves.start(partition, future);
+                let balanced_bytes = unfinished_copy::balanced_bytes(&future);
+                self.moves.start(partition, future, balanced_bytes);
                 is_moving = true;
             }
         }

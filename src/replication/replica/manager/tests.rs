@@ -522,6 +522,26 @@ async fn a_second_request_replaces_or_cancels_the_first() {
 }
 
 #[tokio::test]
+async fn a_move_that_nobody_has_asked_for_can_be_cancelled_after_a_restart() {
+    for (is_asked_for, stored) in [(true, [0, 1]), (false, [1, 0])] {
+        let mut world = World::new(2);
+        let partition = with_a_record(&mut world).await;
+        match is_asked_for {
+            true => world.replicas.move_to(&partition, 1).await.unwrap(),
+            false => world.replicas.move_for_space(&partition, 1).await.unwrap(),
+        }
+        world.replicas.stop_moves().await;
+        drop(partition);
+
+        world.stores[0].hold();
+        world.restart().await;
+        world.replicas.cancel_unasked_moves_into(&world.replicas.stores()[1]);
+        world.stores[0].release();
+        settled(&world, &stored).await;
+    }
+}
+
+#[tokio::test]
 async fn a_directory_that_takes_no_records_ends_the_move() {
     let mut world = World::new(2);
     let partition = with_a_record(&mut world).await;

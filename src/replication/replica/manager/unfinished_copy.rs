@@ -31,6 +31,23 @@ pub(super) fn has_ended(future: &FutureLog) -> bool {
     rows::read(&**future.store(), future.local_id()).is_ok_and(|rows| rows.number(rows::MOVE_ENDED).is_some())
 }
 
+/// For the next start.
+pub(super) fn mark_as_unasked(future: &FutureLog, balanced_bytes: u64) {
+    let state = vec![rows::row(rows::MOVE_UNASKED, Some(balanced_bytes.cast_signed()))];
+    // If this fails, so does the copy.
+    let _ = future.store().submit(
+        Write::State { local_id: future.local_id(), state },
+        Durability::Written,
+        Box::new(|_| {}),
+    );
+}
+
+/// What [`mark_as_unasked`] has stored. May block for an index read.
+pub(super) fn balanced_bytes(future: &FutureLog) -> Option<u64> {
+    let rows = rows::read(&**future.store(), future.local_id()).ok()?;
+    rows.number(rows::MOVE_UNASKED).map(i64::cast_unsigned)
+}
+
 /// Deletes the copy as soon as that loses nothing.
 pub(super) async fn discard(partition: &Partition, future: &FutureLog) {
     // Compaction waits for the first attempt, because the records that it removes would count as lost.

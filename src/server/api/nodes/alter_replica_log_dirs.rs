@@ -82,7 +82,7 @@ async fn place(broker: &Broker, topic: &TopicName, index: i32, dir: &str) -> Res
         directories.iter().position(|one| partition.log().is_in(&one.store)).filter(|at| *at != target)
     {
         directories[source].set_vacated(true);
-        broker.replicas.cancel_balancing_into(&directories[source].store);
+        broker.replicas.cancel_unasked_moves_into(&directories[source].store);
         directories[target].set_vacated(false);
     }
     broker.replicas.move_to(&partition, target).await.map_err(|error| {
