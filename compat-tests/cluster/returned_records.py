@@ -9,7 +9,7 @@ from damage import record_files, values
 from disks import store
 from losses import RECORDS, create, log_dirs, write
 from nodes import Cluster, Node, eventually, pause, resume, tool
-from old_copies import reassign
+from old_copies import reassign, reassign_to_absent
 from raw_batches import ask
 from removed_strays import until_described, until_down
 from replication import until_in_sync
@@ -43,7 +43,9 @@ def write_with_keys(node: Node, topic: str, name: str) -> None:
 
 
 @contextlib.contextmanager
-def last_copy_on_a_dead_node(has_transactions: bool = False, is_compacted: bool = False, nodes: int = 3) -> Iterator[tuple[Cluster, list[str]]]:
+def last_copy_on_a_dead_node(
+    has_transactions: bool = False, is_compacted: bool = False, nodes: int = 3, has_long_tail: bool = False
+) -> Iterator[tuple[Cluster, list[str]]]:
     """Also gives what was written."""
     with Cluster(voters=1, outside=nodes - 1, settings=SETTINGS) as cluster:
         controller, damaged, dead, *_ = cluster.nodes.values()
@@ -53,6 +55,9 @@ def last_copy_on_a_dead_node(has_transactions: bool = False, is_compacted: bool 
         if has_transactions:
             transact(controller)
         send(controller, "records", "new")
+        # A follower that returns compares the newest batches, and so finds their damage.
+        for name in ("newer", "newest") if has_long_tail else ():
+            send(controller, "records", name)
         written = values(controller)
 
         # After a clean stop, the damage cannot pass for a torn last write.
@@ -105,9 +110,61 @@ def check_served_without_node_3(cluster: Cluster, written: list[str]) -> None:
     assert values(cluster.nodes[1]) == written
 
 
+def try_reassignment(cluster: Cluster, action: str, replicas: list[int]) -> str:
+    plan = cluster.folder / "plan.json"
+    plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "records", "partition": 0, "replicas": replicas}]}))
+    return tool("reassign-partitions", *action.split(), "--reassignment-json-file", plan, node=cluster.nodes[1], check=False)
+
+
 def until_damage_is_reported(controller: Node) -> None:
     dry_run = ("nodes", "remove", 3, "--fewer-replicas", "--dry-run")
     eventually("the controller knows it", lambda: "has damaged records" in tool(*dry_run, node=controller, check=False), 30)
+
+
+@Schedule(seconds=12)
+def test_a_restart_does_not_forget_records_that_an_unregistered_broker_may_bring_back() -> None:
+    with last_copy_on_a_dead_node(has_long_tail=True) as (cluster, written):
+        _, damaged, dead = cluster.nodes.values()
+        unregister(cluster)
+        assert damaged.stop() == 0
+        damaged.settings |= {"ottla.disk.scrub.interval.ms": -1}
+        cluster.restart(damaged)
+        until_described(cluster.nodes[1], r"Leader: 2\t")
+
+        # Nobody reads the damaged records meanwhile.
+        cluster.restart(dead)
+        mended_files = log_dirs(damaged)[0] / "records"
+        eventually("the record is back", lambda: any(b"old-17" in path.read_bytes() for path in mended_files.glob("*.moved")), 30)
+        until_in_sync(cluster, 2, "records")
+        check_served_without_node_3(cluster, written)
+
+
+@Schedule(seconds=12)
+def test_a_reassignment_is_not_cancelled_while_its_new_replica_has_the_last_intact_copy() -> None:
+    with Cluster(voters=1, outside=3, settings=SETTINGS) as cluster:
+        controller, damaged, new, absent = cluster.nodes.values()
+        create(controller, "records", "2")
+        write(controller, "records", "old")
+        written = values(controller)
+        for node in (absent, damaged):
+            assert node.stop() == 0
+        cluster.restart(damaged)
+
+        # It does not end without node 4.
+        reassign_to_absent(controller, [2, 3, 4])
+        until_described(controller, r"Isr: 2,3")
+        new.kill()
+        until_down(controller, new)
+        rot(damaged, b"old-17")
+        eventually("it waits for node 3", lambda: "cannot get missing records yet" in damaged.log, 30)
+        until_damage_is_reported(controller)
+
+        said = try_reassignment(cluster, "--cancel --preserve-throttles", [2, 3, 4])
+        assert "last intact copy" in said, said
+        cluster.restart(new)
+        eventually("it is mended", lambda: MENDED in damaged.log, 30)
+        eventually("it is cancelled", lambda: "Successfully" in try_reassignment(cluster, "--cancel --preserve-throttles", [2, 3, 4]), 30)
+        until_served(cluster, written)
 
 
 @Schedule(seconds=12)
@@ -117,9 +174,7 @@ def test_the_last_intact_copy_of_damaged_records_is_neither_unregistered_nor_dro
         until_damage_is_reported(controller)
         said = tool("cluster", "unregister", "--id", 3, node=controller, check=False)
         assert "last intact copy" in said and "records-0" in said and "--force" in said, said
-        plan = cluster.folder / "without.json"
-        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "records", "partition": 0, "replicas": [2]}]}))
-        said = tool("reassign-partitions", "--execute", "--reassignment-json-file", plan, node=controller, check=False)
+        said = try_reassignment(cluster, "--execute", [2])
         assert "last intact copy" in said, said
 
         cluster.restart(dead)

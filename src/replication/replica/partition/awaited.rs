@@ -1,5 +1,6 @@
 //! A replica stores where it awaits damaged records. Otherwise it would pass for intact after a restart, until somebody
-//! reads them again, and people could unregister the broker that has the last intact copy.
+//! reads them again, and people could unregister the broker that has the last intact copy. That holds for records that
+//! no replica has, too: a broker that was unregistered may bring them back.
 
 use tracing::debug;
 
@@ -29,9 +30,11 @@ impl Partition {
 
     /// Call it when the mender has made progress. The note stays until the whole log is searched and mended.
     pub(in crate::replica) async fn store_awaited(&self) {
+        let start_offset = self.log.start_offset();
         let (first, is_over) = self.look_at_damage(|damage| {
             let is_mended = damage.gap_in_records().is_none() && !damage.has_unchecked_note;
-            let first = damage.awaited.iter().map(|offsets| offsets.start).min();
+            let lost = damage.lost.iter().filter(|offsets| offsets.end > start_offset);
+            let first = damage.awaited.iter().chain(lost).map(|offsets| offsets.start).min();
             (first, is_mended && damage.stored_awaited_from.is_some())
         });
 
