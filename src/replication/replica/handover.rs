@@ -127,7 +127,7 @@ impl Verifier {
             if let Err(why) = self.try_to_complete(partition, &mut progress).await
                 && !std::mem::replace(&mut has_warned, true)
             {
-                warn!(topic = %partition.topic(), partition = partition.id().partition, %why, "a reassignment waits, because it could remove the last intact copy. To remove a replica anyway, stop its broker and then run `ottla reassign-partitions --additional`");
+                warn!(topic = %partition.topic(), partition = partition.id().partition, %why, "a reassignment waits, because it could remove the last intact copy. To remove a replica anyway, stop its broker and then run `ottla reassign-partitions --additional`. If this replica is damaged, run `ottla cluster unregister --force` for that broker first");
             }
             sleep(RETRY_AFTER).await;
         }

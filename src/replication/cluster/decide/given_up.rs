@@ -50,7 +50,7 @@ pub(super) fn replace_replicas(
     let silent = reports.silent(image).into_iter().find(|id| !leaving.contains(id) || image.is_active(*id));
     if let Some(silent) = silent.filter(|_| !records.is_empty()) {
         return Err(format!(
-            "Broker {silent} has not reported whether it has a former replica of {} or not. Try again. If that stays, one of its log directories is offline, hangs or cannot be read: repair it, restart the broker without it, or stop the broker.",
+            "Broker {silent} has not reported whether it has a former replica of {} or not. Try again. If that stays, one of its log directories is offline, hangs or cannot be read: repair it, or restart the broker without it. If you stop the broker instead, none of its former replicas is used.",
             name_partitions(image, &[emptied, rewound].concat())
         ));
     }

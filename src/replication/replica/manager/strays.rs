@@ -248,6 +248,8 @@ impl ReplicaManager {
                 self.report_missed_rewind(image, id);
             } else if is_over {
                 warn!(partition = %id, bytes, since_ms = stray.since_ms, %log_dir, "set aside a partition of no topic");
+            } else if image.partition(id).is_some() {
+                self.report_kept(image, id);
             } else {
                 (kept, kept_bytes) = (kept + 1, kept_bytes + bytes);
             }

@@ -53,7 +53,7 @@ fn decide(
         (last_copies::needed_for_election(image, id), " Start all brokers of these partitions."),
         (
             last_copies::needed_for_bucket(image, reports, id),
-            " Start it, so that its records can be uploaded again. If `ottla bucket check` still fails then, it has none of these records.",
+            " Start it, and let it run until `ottla bucket check` passes: the leader uploads its records again. If the check still fails some minutes after the broker is back in sync, it has none of them.",
         ),
     ];
     let in_replicas = in_replicas.into_iter().filter(|_| image.expects_broker(id));

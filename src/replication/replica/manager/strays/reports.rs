@@ -15,6 +15,16 @@ impl ReplicaManager {
         self.change_stray(id, |stray| std::mem::replace(&mut stray.is_reported, true)) == Some(false)
     }
 
+    /// Nothing proves that the metadata have seen this replica leave, so no check runs for it.
+    pub(super) fn report_kept(&self, image: &MetadataImage, id: &TopicIdPartition) {
+        error!(
+            topic = topic_of(image, id),
+            topic_id = %id.topic_id,
+            partition = id.partition,
+            "this broker has records of a partition that the metadata give to other brokers, and keeps them. If the partition lacks records, add this broker to it with `ottla reassign-partitions`. Otherwise delete them with `ottla store strays --remove --topic-id ID --partition N`"
+        );
+    }
+
     pub(super) fn report_damaged_leader(&self, image: &MetadataImage, id: &TopicIdPartition) {
         if self.is_first_report(id) {
             error!(
