@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::segment::{self, Block, Earlier, Footer, HEADER_BYTES, Link, Segment, SegmentName, TRAILER_BYTES};
 use super::{Bucket, BucketError};
+use crate::protocol::record_batch::Batches;
 use crate::types::TopicIdPartition;
 
 /// A full disk waits for [`Bucket::verify`], so it must keep up with the uploads.
@@ -125,10 +126,17 @@ impl Bucket {
 
     /// Downloads the whole segment, and compares its checksums.
     pub async fn verify(&self, id: TopicIdPartition, segment: &Segment) -> Result<(), BucketError> {
+        self.verified_gaps(id, segment).await.map(drop)
+    }
+
+    /// As [`Self::verify`]. Returns the offsets for which the segment has no batch, or an empty one.
+    pub async fn verified_gaps(&self, id: TopicIdPartition, segment: &Segment) -> Result<Vec<Range<i64>>, BucketError> {
+        let mut gaps = Vec::new();
         for blocks in self.download_footer(id, segment).await?.blocks.chunks(BLOCKS_AT_ONCE) {
-            try_join_all(blocks.iter().map(|block| self.verify_block(id, segment, block))).await?;
+            let of_blocks = try_join_all(blocks.iter().map(|block| self.verify_block(id, segment, block))).await?;
+            gaps.extend(of_blocks.into_iter().flatten());
         }
-        Ok(())
+        Ok(gaps)
     }
 
     /// Verifies the segment that has this offset. Returns the next offset to verify, and whether it is intact.
@@ -138,16 +146,44 @@ impl Bucket {
         newest: &Link,
         offset: i64,
     ) -> Result<(i64, bool), BucketError> {
-        let Some(segment) = unless_lost(self.find(id, newest, offset, |_| true).await)?.flatten() else {
-            return Ok((newest.segment.end_offset, false));
-        };
-        let is_intact = segment.base_offset <= offset && unless_lost(self.verify(id, &segment).await)?.is_some();
-        Ok((segment.end_offset, is_intact))
+        let (end_offset, gaps) = self.verified_gaps_at(id, newest, offset).await?;
+        Ok((end_offset, gaps.is_some()))
     }
 
-    async fn verify_block(&self, id: TopicIdPartition, segment: &Segment, block: &Block) -> Result<(), BucketError> {
+    /// As [`Self::verify_at`], with the gaps of an intact segment.
+    pub async fn verified_gaps_at(
+        &self,
+        id: TopicIdPartition,
+        newest: &Link,
+        offset: i64,
+    ) -> Result<(i64, Option<Vec<Range<i64>>>), BucketError> {
+        let Some(segment) = unless_lost(self.find(id, newest, offset, |_| true).await)?.flatten() else {
+            return Ok((newest.segment.end_offset, None));
+        };
+        if segment.base_offset > offset {
+            return Ok((segment.end_offset, None));
+        }
+        Ok((segment.end_offset, unless_lost(self.verified_gaps(id, &segment).await)?))
+    }
+
+    /// Returns its gaps.
+    async fn verify_block(
+        &self,
+        id: TopicIdPartition,
+        segment: &Segment,
+        block: &Block,
+    ) -> Result<Vec<Range<i64>>, BucketError> {
         let _memory = self.upload_memory.reserve(block.bytes as usize).await;
-        self.block(id, segment, block).await.map(drop)
+        let batches = self.block(id, segment, block).await?;
+
+        let mut gaps = Vec::new();
+        let mut next_offset = block.base_offset;
+        for batch in Batches::new(&batches).map_while(Result::ok).filter(|batch| batch.header.record_count > 0) {
+            gaps.extend(Some(next_offset..batch.header.base_offset).filter(|gap| !gap.is_empty()));
+            next_offset = batch.header.last_offset() + 1;
+        }
+        gaps.extend(Some(next_offset..block.end_offset).filter(|gap| !gap.is_empty()));
+        Ok(gaps)
     }
 
     /// What an object says of itself. [`Segment::bytes_before`] is 0.

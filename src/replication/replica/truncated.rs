@@ -1,6 +1,8 @@
 //! Saves the end of a follower's log to a file before it is truncated. After an unclean election, it may be the only
 //! copy of acknowledged records. The follower cannot tell: its high watermark is behind that of its last leader.
 //!
+//! Records that the bucket lacks are saved in the same way before an eviction.
+//!
 //! The files are `truncated/TOPIC-PARTITION/OFFSET.EPOCH.log` in the log directory, in the format of Kafka's segments.
 //! Only people delete those that end in [`KEPT`].
 
@@ -21,6 +23,7 @@ use crate::config::topic::RemoteStorage;
 use crate::log::epochs::Epochs;
 use crate::log::read::{ReadRange, Records};
 use crate::log::{LogError, PartitionLog};
+use crate::protocol::record_batch::Batches;
 use crate::store::{Health, TRUNCATED};
 use crate::types::blocking::may_block;
 use crate::types::limits::RUN_TARGET_BYTES;
@@ -52,6 +55,13 @@ static AWAIT_SPACE: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 #[must_use]
 pub(crate) struct SavedTail<'a> {
     _exclusive: tokio::sync::MutexGuard<'a, ()>,
+}
+
+impl<'a> SavedTail<'a> {
+    fn lock(partition: &'a Partition) -> Result<Self, LogError> {
+        let exclusive = partition.tail_lock().try_lock().map_err(|_| LogError::Truncating(partition.id()))?;
+        Ok(Self { _exclusive: exclusive })
+    }
 }
 
 /// Saves the records that following this leader removes. If that fails, replication goes on, unless
@@ -121,7 +131,12 @@ pub(crate) async fn save_unarchived<'a>(
     if may_be_last_copy {
         cut = cut.min(tail_start);
     }
-    save_from(partition, cut, has_missed_loss || may_be_last_copy || cut < partition.high_watermark(), false).await
+    let was_committed = has_missed_loss || may_be_last_copy || cut < partition.high_watermark();
+
+    if partition.save_records_in_gaps(cut).await? < cut {
+        return Err(LogError::Truncating(partition.id()));
+    }
+    save_from(partition, cut, was_committed, false).await
 }
 
 async fn save_from(
@@ -130,9 +145,9 @@ async fn save_from(
     was_committed: bool,
     is_copied_anew: bool,
 ) -> Result<SavedTail<'_>, LogError> {
-    let exclusive = partition.tail_lock().try_lock().map_err(|_| LogError::Truncating(partition.id()))?;
+    let exclusive = SavedTail::lock(partition)?;
     write_tail(partition, cut, was_committed, is_copied_anew).await?;
-    Ok(SavedTail { _exclusive: exclusive })
+    Ok(exclusive)
 }
 
 async fn write_tail(
@@ -228,6 +243,59 @@ pub(super) async fn save_copy(partition: &Partition, copy: &PartitionLog, offset
     may_block(|| remove_earlier_attempts(&path))
 }
 
+/// Saves the records among these offsets, which their object lacks. Returns false if they must stay in the log.
+pub(super) async fn save_missing_in_archive(partition: &Partition, offsets: Range<i64>) -> Result<bool, LogError> {
+    let log = partition.log();
+    let Some(log_dir) = log_dir_of(log) else { return Ok(true) };
+    if !has_records(log, offsets.clone()).await? {
+        return Ok(true);
+    }
+
+    let topic = partition.topic();
+    let index = partition.id().partition;
+    let name = format!("{TRUNCATED}/{topic}-{index}/{:020}.evicted", offsets.start);
+    let _exclusive = SavedTail::lock(partition)?;
+    let may_go_unsaved = partition.config().unclean_leader_election_enable;
+    let Some(path) = may_block(|| free_path(&log_dir, &name, KEPT)) else { return Ok(may_go_unsaved) };
+
+    let file = path.display();
+    if let Err(error) = write(log, offsets.clone(), &path, true).await {
+        // This frees the space, and notes the time of the attempt.
+        let _ = may_block(|| File::create(&path));
+        error!(%topic, partition = index, ?offsets, %file, %error, "cannot save records that the bucket lacks, so this replica evicts nothing behind them. Free some space: the next attempt comes within a minute. Or give them up with unclean.leader.election.enable=true for the topic");
+        return Ok(may_go_unsaved);
+    }
+
+    warn!(%topic, partition = index, ?offsets, %file, "saved records before evicting them, because the bucket has got the log without them after a repair. `ottla store salvage` copies them into a topic");
+    if let Err(error) = may_block(|| remove_earlier_attempts(&path)) {
+        warn!(%topic, partition = index, %error, "cannot delete duplicates of saved records");
+    }
+    Ok(true)
+}
+
+/// Whether a producer's record among these offsets can be read.
+async fn has_records(log: &PartitionLog, mut offsets: Range<i64>) -> Result<bool, LogError> {
+    while !offsets.is_empty() {
+        let records = read_intact(log, offsets.clone()).await?;
+        if records.pieces.iter().any(|piece| first_record_in(piece, &offsets).is_some()) {
+            return Ok(true);
+        }
+
+        if records.end_offset <= offsets.start {
+            break;
+        }
+        offsets.start = records.end_offset;
+    }
+    Ok(false)
+}
+
+/// The last offset of the first batch among these offsets that has a producer's records.
+pub(super) fn first_record_in(batches: &[u8], offsets: &Range<i64>) -> Option<i64> {
+    let headers = Batches::new(batches).map_while(Result::ok).map(|batch| batch.header);
+    let with_records = headers.filter(|header| header.record_count > 0 && !header.attributes.is_control());
+    with_records.map(|header| header.last_offset()).find(|offset| offsets.contains(offset))
+}
+
 /// A store in memory has no folder. If the disk cannot say that, the attempt to save fails too.
 fn log_dir_of(log: &PartitionLog) -> Option<PathBuf> {
     let log_dir = log.place().store.path().to_owned();
@@ -299,21 +367,7 @@ pub(super) async fn write(log: &PartitionLog, mut offsets: Range<i64>, path: &Pa
     let (mut file, mut room_bytes) = may_block(|| create(path))?;
     let mut tail_bytes = 0;
     while !offsets.is_empty() {
-        let range = ReadRange {
-            from_offset: offsets.start,
-            end_offset: offsets.end,
-            max_bytes: RUN_TARGET_BYTES,
-            at_least_one: true,
-            most_bytes: usize::MAX,
-        };
-        let records = match log.read_once(&range).await {
-            Ok(records) => records,
-            Err(error) if error.is_damage() => {
-                warn!(partition = %log.id(), %error, "cannot save damaged records; going on after them");
-                intact_batches(log, offsets.clone()).await.map_err(io_error)?
-            }
-            Err(error) => return Err(io_error(error)),
-        };
+        let records = read_intact(log, offsets.clone()).await.map_err(io_error)?;
         if records.end_offset <= offsets.start {
             break;
         }
@@ -348,6 +402,24 @@ pub(super) async fn write(log: &PartitionLog, mut offsets: Range<i64>, path: &Pa
         may_block(|| path.ancestors().take(4).try_for_each(|path| File::open(path)?.sync_all()))?;
     }
     Ok(())
+}
+
+/// The first of these offsets, without damaged batches.
+async fn read_intact(log: &PartitionLog, offsets: Range<i64>) -> Result<Records, LogError> {
+    let range = ReadRange {
+        from_offset: offsets.start,
+        end_offset: offsets.end,
+        max_bytes: RUN_TARGET_BYTES,
+        at_least_one: true,
+        most_bytes: usize::MAX,
+    };
+    match log.read_once(&range).await {
+        Err(error) if error.is_damage() => {
+            warn!(partition = %log.id(), %error, "cannot save damaged records; going on after them");
+            intact_batches(log, offsets).await
+        }
+        read => read,
+    }
 }
 
 /// What can be read of the first run with these offsets.

@@ -89,6 +89,8 @@ struct Checks {
     verified_end: i64,
     /// Whether the object with the next record is lost.
     has_last_copy: bool,
+    /// The offset of a record that its intact object lacks.
+    unarchived_offset: Option<i64>,
     /// The leader has read its own records below this offset.
     scrubbed_end: i64,
     /// Which leader that was.
@@ -418,14 +420,23 @@ impl ReplicaManager {
             self.change_checks(&id, |checks| *checks = Checks { verified_end, has_last_copy, ..*checks });
         };
 
+        // No object ever gets these records, so another download would show nothing new.
+        if checks.unarchived_offset.is_some_and(|offset| offset >= archive.start_offset) {
+            return Ok(false);
+        }
+
         let mut next = checks.verified_end.max(found.row.log_start_offset).max(archive.start_offset);
         while next < found.row.log_end_offset.min(chain.end_offset()) {
-            let (end_offset, is_intact) = self.archiving.bucket()?.verify_at(id, &chain.newest, next).await?;
-            if !is_intact {
+            let (end_offset, gaps) = self.archiving.bucket()?.verified_gaps_at(id, &chain.newest, next).await?;
+            let Some(gaps) = gaps else {
                 if !checks.has_last_copy {
                     Self::report_lost_object(image, &id, next);
                 }
                 note(next, true);
+                return Ok(false);
+            };
+            if self.may_fill_gaps(image, found, &gaps, next).await {
+                note(next, false);
                 return Ok(false);
             }
             next = end_offset;

@@ -9,6 +9,8 @@
 //! that has uploaded it leave that to their leader: it keeps its copy until the object has passed. If it has evicted long
 //! before them, does not answer, or may run 0.2.0, they download the object too (`archive/local_starts.rs`).
 
+mod gaps;
+
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,15 +65,21 @@ struct Findings {
     end_at_start: i64,
     /// A leader may have evicted the records below this offset some time ago, so its download proves nothing any more.
     leader_start: i64,
-    /// When this replica has downloaded an object, by its end offset and the random part of its name. A new chain has
-    /// other objects for the same offsets.
-    verified: BTreeMap<(i64, u64), Instant>,
+    /// The objects that this replica has downloaded, by their end offset and the random part of their name. A new chain
+    /// has other objects for the same offsets.
+    verified: BTreeMap<(i64, u64), Verified>,
     /// The log belongs on the disk, but does not fit.
     lacks_room: bool,
     /// The offsets whose objects were seen last, and when.
     seen: Option<(Range<i64>, Instant)>,
     /// When this leader began to wait for a follower that had asked for evicted records.
     awaits_follower_since: Option<Instant>,
+}
+
+struct Verified {
+    at: Instant,
+    /// See [`gaps`].
+    gaps: Vec<Range<i64>>,
 }
 
 impl Evidence {
@@ -196,15 +204,17 @@ impl Partition {
                 known.archiving.absences_at_leader_starts.load(Ordering::Acquire) == self.lease.absences();
             knows_start && known.archiving.leaders_verify.load(Ordering::Acquire)
         });
+        let may_have_more = self.may_fill_holes();
         let findings = self.archive.evidence.0.lock();
         let leader_verifies = leadership.leader != self.broker_id
             && may_trust_leader
+            && !may_have_more
             && !is_handed_over
             && segment.leader_epoch == leadership.leader_epoch
             && segment.base_offset >= findings.end_at_start.max(findings.leader_start);
 
-        let verified_at = findings.verified.get(&(segment.end_offset, segment.random));
-        !leader_verifies && verified_at.is_none_or(|at| at.elapsed() >= VERIFIED_FOR)
+        let verified = findings.verified.get(&(segment.end_offset, segment.random));
+        !leader_verifies && verified.is_none_or(|verified| verified.at.elapsed() >= VERIFIED_FOR)
     }
 
     /// Whether a segment with a good footer may replace this replica's copy.
@@ -213,14 +223,14 @@ impl Partition {
         if !has_copy || !self.needs_download(segment) {
             return Ok(true);
         }
-        if unless_lost(bucket.verify(self.id(), segment).await)?.is_none() {
+        let Some(gaps) = unless_lost(self.verify_with_gaps(bucket, segment).await)? else {
             self.suspect(segment.base_offset.max(self.log.start_offset()));
             return Ok(false);
-        }
+        };
 
         let verified = &mut self.archive.evidence.0.lock().verified;
         *verified = verified.split_off(&(self.log.start_offset() + 1, 0));
-        verified.insert((segment.end_offset, segment.random), Instant::now());
+        verified.insert((segment.end_offset, segment.random), Verified { at: Instant::now(), gaps });
         Ok(true)
     }
 
@@ -325,6 +335,8 @@ impl Partition {
                     _ => break,
                 }
             }
+
+            let seen_end = self.save_records_in_gaps(seen_end.min(wanted.end)).await?;
 
             // The bucket may have taken long, and the topic may have left it meanwhile.
             let mut end_offset = wanted.end.min(self.evictable_end());

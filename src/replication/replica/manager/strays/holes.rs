@@ -1,18 +1,86 @@
 //! A stray stays if it may have records that its partition has given up (`replica/holes.rs`).
+//!
+//! A replica that has started over from the bucket does not know the holes in it. So only the objects can show those.
 
 use std::iter::once;
+use std::ops::Range;
 use tracing::debug;
 
 use super::{Found, Partition, ReplicaManager};
 use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::replica::holes::AskHoles;
-use crate::store::PartitionRow;
+use crate::replica::truncated::first_record_in;
+use crate::store::{LogStore, PartitionRow, ReadRequest, StoreError};
+use crate::types::limits::RUN_TARGET_BYTES;
 
 impl ReplicaManager {
     /// For a replica that the image has just taken from this broker: whether it must pass [`Self::fills_no_hole`].
     pub(in crate::replica::manager) fn must_ask_for_holes(&self, image: &MetadataImage, partition: &Partition) -> bool {
         self.brokers.get().is_some() && image.partition(&partition.id()).is_some() && partition.may_fill_holes()
+    }
+
+    /// Whether the stray may have records from `from_offset` on in these gaps of an object.
+    pub(super) async fn may_fill_gaps(
+        &self,
+        image: &MetadataImage,
+        found: &Found,
+        gaps: &[Range<i64>],
+        from_offset: i64,
+    ) -> bool {
+        let id = found.row.id;
+        let config = image.topic_name(&id.topic_id).map(|topic| (self.options.resolve_config)(image, topic));
+        if config.is_none_or(|config| config.cleanup_compact || config.was_compacted) {
+            return false;
+        }
+
+        for gap in gaps {
+            match self.first_record(found, gap.start.max(from_offset)..gap.end.min(found.row.log_end_offset)).await {
+                Ok(None) => {}
+                Ok(unarchived_offset) => {
+                    self.change_checks(&id, |checks| {
+                        checks.unarchived_offset = unarchived_offset;
+                        checks.is_leader_damaged = true;
+                    });
+                    self.report_given_up(image, &id);
+                    return true;
+                }
+                Err(error) => {
+                    debug!(partition = %id, %error, "a former replica stays until it can be read");
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// Leaves out damaged runs.
+    async fn first_record(&self, found: &Found, mut offsets: Range<i64>) -> Result<Option<i64>, StoreError> {
+        // A move may have taken it to another log directory since it was set aside.
+        let place = found.suspended.as_ref().map(|partition| partition.log().place());
+        let (store, local_id): (&dyn LogStore, _) = match &place {
+            Some(place) => (&*place.store, place.local_id),
+            None => (&**self.options.stores.get(found.store).ok_or(StoreError::Closed)?, found.row.local_id),
+        };
+
+        while !offsets.is_empty() {
+            let (from_offset, end_offset) = (offsets.start, offsets.end);
+            let request =
+                ReadRequest { local_id, from_offset, end_offset, max_bytes: RUN_TARGET_BYTES, most_bytes: usize::MAX };
+            let runs = match store.read_once(request).await {
+                Err(StoreError::BrokenRun { run, .. }) => {
+                    offsets.start = run.last_offset + 1;
+                    continue;
+                }
+                read => read?,
+            };
+            let mut pieces = runs.iter().flat_map(|run| &run.pieces);
+            if let Some(offset) = pieces.find_map(|piece| first_record_in(piece, &offsets)) {
+                return Ok(Some(offset));
+            }
+            offsets.start = runs.last().map_or(end_offset, |run| run.info.last_offset + 1);
+        }
+        Ok(None)
     }
 
     /// While this broker was away, a repair may have given up records that the stray has.
