@@ -33,10 +33,12 @@ struct Candidate {
 
 impl Candidate {
     /// The timestamp of this run, or of a later one if this run's is in the future. Otherwise one such record would
-    /// make all other logs lose their records first.
+    /// make all other logs lose their records first. A run without timestamps takes a later one's too.
     fn plausible_timestamp_ms(&self, position: usize) -> Option<i64> {
         let runs = self.runs.iter().skip(position).take(MOST_FUTURE_RUNS);
-        runs.map(|run| run.max_timestamp_ms).find(|ms| *ms <= self.bounds.latest_plausible_ms)
+        runs.filter(|run| !run.lacks_timestamps())
+            .map(|run| run.max_timestamp_ms)
+            .find(|ms| *ms <= self.bounds.latest_plausible_ms)
     }
 
     /// Whether the rank of this run depends on runs that are not listed yet.
@@ -57,7 +59,8 @@ fn choose(candidates: &[Candidate], wanted_bytes: u64) -> Vec<usize> {
         let candidate @ Candidate { bounds, runs } = candidates.get(number)?;
         let run = runs.get(position).filter(|run| run.last_offset < bounds.end_offset)?;
         let is_unread = run.last_offset >= bounds.read_offset;
-        let timestamp_ms = candidate.plausible_timestamp_ms(position).unwrap_or(run.max_timestamp_ms);
+        let own_ms = if run.lacks_timestamps() { bounds.latest_plausible_ms } else { run.max_timestamp_ms };
+        let timestamp_ms = candidate.plausible_timestamp_ms(position).unwrap_or(own_ms);
         Some(Reverse((is_unread, timestamp_ms, number, run.length_bytes)))
     };
     let mut next: BinaryHeap<_> = (0..candidates.len()).filter_map(|number| rank(number, 0)).collect();
@@ -164,6 +167,13 @@ mod tests {
         assert_eq!(choose(&[log(&[900, 1, 2], 0, 30), log(&[5, 6], 0, 20)], 300), [3, 0]);
         assert_eq!(choose(&[log(&[900, 9], 0, 20), log(&[5, 6], 0, 20)], 200), [0, 2]);
         assert!(log(&[1, 900], 0, 30).needs_more(1) && !log(&[900, 1], 0, 30).needs_more(0));
+    }
+
+    #[test]
+    fn a_run_without_timestamps_is_not_the_oldest() {
+        assert_eq!(choose(&[log(&[-1, 9], 0, 20), log(&[5], 0, 10)], 100), [0, 1]);
+        assert_eq!(choose(&[log(&[-1, 2], 0, 20), log(&[5], 0, 10)], 100), [1, 0]);
+        assert_eq!(choose(&[log(&[-1], 0, 10), log(&[5], 0, 10)], 100), [0, 1]);
     }
 
     #[test]
