@@ -24,6 +24,7 @@ use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
 use crate::log::archived::producers_of;
 use crate::log::epochs::Epochs;
+use crate::log::last_markers::markers_until_ms;
 use crate::log::partition_log::History;
 use crate::log::producers::ProducerEntry;
 use crate::log::read::ReadRange;
@@ -413,7 +414,9 @@ async fn history_at_end(bucket: &Bucket, partition: &Partition, chain: &Chain) -
     match bucket.footer(partition.id(), &chain.newest.segment).await {
         Ok(footer) => {
             let archived = partition.start_offset()..chain.end_offset();
-            Ok(History { epochs: epochs_of(&footer), producers: producers_at_end(&footer, archived)? })
+            let producers = producers_at_end(&footer, archived)?;
+            let markers_until_ms = markers_until_ms(&producers, chain.committed_ms);
+            Ok(History { epochs: epochs_of(&footer), producers, markers_until_ms })
         }
         Err(error) if error.is_loss() => {
             warn!(%error, "a replica starts without knowing the earlier producers of its partition");
@@ -444,7 +447,7 @@ fn producers_at_end(footer: &Footer, archived: Range<i64>) -> Result<Vec<(i64, P
 fn history_without_footer(chain: &Chain) -> History {
     let mut epochs = Epochs::default();
     epochs.assign(chain.end_epoch.unwrap_or(-1), chain.end_offset() - 1);
-    History { epochs, producers: Vec::new() }
+    History { epochs, producers: Vec::new(), markers_until_ms: Some(chain.committed_ms) }
 }
 
 pub(super) fn epochs_of(footer: &Footer) -> Epochs {

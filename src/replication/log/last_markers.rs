@@ -6,6 +6,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use super::producers::ProducerEntry;
 use super::{LogError, PartitionLog};
 use crate::store::{StateKind, StateRow};
 use crate::types::LeaderEpoch;
@@ -53,6 +54,17 @@ pub(super) fn row(producer_id: i64, marker: Option<LastMarker>) -> StateRow {
     StateRow { kind: StateKind::Partition, key: key(producer_id), value: marker.map(LastMarker::encode) }
 }
 
+/// The latest time that a marker of these producers can have, if none is from after `now_ms`.
+pub fn markers_until_ms(producers: &[(i64, ProducerEntry)], now_ms: i64) -> Option<i64> {
+    // The timestamp of an open transaction is the client's, which can be anything.
+    let until_ms = |entry: &ProducerEntry| match entry.current_txn_first_offset {
+        Some(_) => now_ms,
+        None => entry.last_timestamp_ms.min(now_ms),
+    };
+    let with_marker = producers.iter().filter(|(_, entry)| entry.coordinator_epoch >= 0);
+    with_marker.map(|(_, entry)| until_ms(entry)).max()
+}
+
 impl PartitionLog {
     /// The row that raises [`Self::expired_until_ms`], if it is lower.
     pub(super) fn expired_until_row(&self, until_ms: Option<i64>) -> Result<Option<StateRow>, LogError> {
@@ -61,7 +73,7 @@ impl PartitionLog {
         Ok(is_later.then(|| StateRow { kind: StateKind::Partition, key: Bytes::from_static(EXPIRED_UNTIL), value }))
     }
 
-    /// The time of the newest marker whose producer the log has forgotten. Blocks for an index read.
+    /// The time of the newest marker whose producer the log has forgotten, or that it has never copied. Blocks for an index read.
     pub fn expired_until_ms(&self) -> Result<Option<i64>, LogError> {
         let place = self.place();
         let rows = place.store.state_from(place.local_id, StateKind::Partition, EXPIRED_UNTIL, 1)?;

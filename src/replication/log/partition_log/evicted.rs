@@ -26,6 +26,8 @@ pub struct History {
     pub epochs: Epochs,
     /// If one has a transaction open, its marker follows.
     pub producers: Vec<(i64, ProducerEntry)>,
+    /// No marker among these records is newer. The log learns nothing else of them (`../last_markers.rs`).
+    pub markers_until_ms: Option<i64>,
 }
 
 /// The upload to which a log has evicted its compacted part, by the name of its first commit. Metadata from a backup do

@@ -395,6 +395,7 @@ impl PartitionLog {
         let epochs = history.epochs.entries().iter().map(EpochEntry::row).map(|(key, value)| (key, Some(value)));
         let mut rows = state_rows(epochs.collect());
         rows.extend(history.producers.iter().map(|(id, entry)| producer_row(*id, Some(entry))));
+        rows.extend(self.expired_until_row(history.markers_until_ms)?);
         rows.extend(self.note_local_start(offset, reason));
         self.write(
             &mut state,

@@ -10,7 +10,7 @@ use tracing::info;
 use super::recovery::RECOVERY_CHECK;
 use super::{GivenUp, Leadership, Partition, ReplicaError, rows};
 use crate::log::LogError;
-use crate::log::partition_log::{Copying, History};
+use crate::log::partition_log::Copying;
 use crate::log::removal::Reason;
 use crate::protocol::record_batch::{BatchView, Batches};
 use crate::replica::deleted_batches;
@@ -447,7 +447,7 @@ impl Partition {
         }
         self.check_may_truncate(cut, leader.high_watermark)?;
         let start_offset = leader.log_start_offset;
-        let producers = match self.must_start_over(&leader, cut) {
+        let history = match self.must_start_over(&leader, cut) {
             true => Some(deleted_batches::ask(leaders, self, leader_epoch, start_offset).await?),
             false => None,
         };
@@ -470,10 +470,9 @@ impl Partition {
             if cut < end_offset {
                 info!(partition = %id, from = end_offset, to = cut, "removing records that the leader does not have");
             }
-            match producers {
-                Some(producers) => {
+            match history {
+                Some(history) => {
                     info!(partition = %id, from = end_offset, to = start_offset, "the leader no longer has the next records; starting over");
-                    let history = History { producers, ..History::default() };
                     Box::pin(log.start_over_with(start_offset, history, Reason::LogStart))
                 }
                 None => Box::pin(self.queue_truncation(cut, &reopened, meets_stand_ins)),

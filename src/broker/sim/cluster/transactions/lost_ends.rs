@@ -6,6 +6,7 @@
 use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 
 use super::*;
+use crate::cluster::decide::reassignments::{self, Permissions, Reassignment};
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{ConfigResource, Decision};
 use crate::log::removal::Reason;
@@ -46,6 +47,8 @@ enum Then {
     OutlastsRestarts,
     /// It vanishes. At first, broker 2 cannot read its records.
     MeetsFailingReads,
+    /// It vanishes. Before the coordinator is back, the first partition loses its records to retention and moves.
+    MeetsFreshCopy,
     Restarts,
     GoesOn,
 }
@@ -209,6 +212,9 @@ async fn go_back(world: &mut World, writer: &mut Writer, case: Case) {
         world.start(2).await;
         restart_without_third(world, &writer.nodes).await;
     }
+    if matches!(case.then, Then::MeetsFreshCopy) {
+        move_emptied_partition(world).await;
+    }
     for id in BROKERS {
         world.start(id).await;
     }
@@ -226,6 +232,25 @@ fn start_ending_hanging(nodes: &Arc<Nodes>) {
     for Node { process, coordinator } in nodes.known.lock().values() {
         process.tasks.lock().spawn(process.life.run(Arc::clone(coordinator).end_hanging()));
     }
+}
+
+/// From broker 2 to broker 3.
+async fn move_emptied_partition(world: &mut World) {
+    world.start(2).await;
+    world.start(3).await;
+    sleep(HEALS_WITHIN).await;
+    for (.., partition) in world.hosted().into_iter().filter(|(_, index, _)| *index == 0) {
+        let log = partition.log();
+        log.advance_start_offset(log.end_offset(), Reason::Retention).await.expect("in memory");
+    }
+
+    let decide = |image: &MetadataImage| {
+        let wish = Reassignment { topic: ORDERS.to_owned(), partition: 0, replicas: Some([3].into_iter().collect()) };
+        reassignments::alter(image, &[wish], &Permissions { replication_factor: true, unclean: &|_| false })
+    };
+    world.quorum.leader().await.propose(decide).await.expect("a quorum");
+    sleep(HEALS_WITHIN).await;
+    assert!(world.hosted().iter().all(|(host, ..)| *host == 3), "it has not moved");
 }
 
 async fn restart_without_third(world: &mut World, nodes: &Arc<Nodes>) {
@@ -296,7 +321,7 @@ async fn play(case: Case) -> bool {
     let last = case.last_moment() / NEXT;
     match case.then {
         Then::Vanishes | Then::Expires | Then::ExpiresWithMarkers | Then::LeavesNoReceipts => {}
-        Then::OutlastsRestarts | Then::MeetsFailingReads => {}
+        Then::OutlastsRestarts | Then::MeetsFailingReads | Then::MeetsFreshCopy => {}
         Then::GoesOn if case.last_moment().is_multiple_of(NEXT) => {
             writer.end(case.commits(last)).await;
         }
@@ -362,6 +387,8 @@ fn a_person_decides_if_no_log_shows_the_outcome_any_more() {
     for (moments, version, then) in [
         ([WRITTEN, COMPLETE, WRITTEN], 0, Then::ExpiresWithMarkers),
         ([WRITTEN, COMPLETE, WRITTEN], 2, Then::ExpiresWithMarkers),
+        ([WRITTEN, COMPLETE, WRITTEN], 0, Then::MeetsFreshCopy),
+        ([WRITTEN, COMPLETE, WRITTEN], 2, Then::MeetsFreshCopy),
         ([WRITTEN, COMPLETE, WRITTEN], 0, Then::LeavesNoReceipts),
         ([DECIDED, NEXT, NEXT + COMPLETE], 0, Then::LeavesNoReceipts),
     ] {
