@@ -48,6 +48,8 @@ pub const COPIED_HOLES: &[u8] = b"copied-holes";
 const FILLED_BY: &[u8] = b"filled-by";
 /// The first damaged offset, until the log is mended. The next start searches the log from there.
 pub const AWAITED_FROM: &[u8] = b"awaited-from";
+/// Damaged records that no replica had, and who was asked, in the form of [`GIVEN_UP`] (`partition/awaited.rs`).
+pub const LOST_RECORDS: &[u8] = b"lost-records";
 /// Set if the log may have been longer before the repair.
 pub const LOST_END: &[u8] = crate::store::check::LOST_END;
 /// Replaces [`GAP`] in `__transaction_state` if no other replica could fill it: records below this offset may be lost for good.

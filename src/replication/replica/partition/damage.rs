@@ -58,6 +58,8 @@ pub struct Damage {
     pub lost: Vec<Range<i64>>,
     /// The replicas that were last asked for them.
     pub(super) asked_for_lost: Vec<BrokerId>,
+    /// What an earlier process has noted of such records, until a replica comes that it had not asked.
+    pub(super) earlier_lost: Option<GivenUp>,
     /// Holes that no replica could fill. They are no gap.
     pub(super) given_up: Option<GivenUp>,
     /// Such holes that came from the leader, until the mender has added them to those.

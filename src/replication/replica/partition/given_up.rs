@@ -112,6 +112,7 @@ impl Partition {
         };
 
         self.resume_copied_holes(&rows);
+        self.resume_lost(&rows);
         if let Some(given_up) = self.given_up_in(&rows) {
             self.set_given_up(Some(given_up));
         }
@@ -189,11 +190,13 @@ impl Partition {
 
     /// Whether this log goes on without some records.
     pub(in crate::replica) fn has_given_up(&self) -> bool {
-        self.given_up().is_some() || self.look_at_damage(|damage| !damage.lost.is_empty())
+        self.given_up().is_some()
+            || self.look_at_damage(|damage| !damage.lost.is_empty() || damage.earlier_lost.is_some())
     }
 
     /// Wakes the mender if this replica has not been asked for all such records.
     pub(in crate::replica) fn ask_if_new(&self, replica: BrokerId, may_fill_holes: bool) {
+        self.search_earlier_lost(replica);
         let is_new = self.given_up().is_some_and(|known| may_fill_holes && !known.asked.contains(&replica))
             || self.look_at_damage(|damage| !damage.lost.is_empty() && !damage.asked_for_lost.contains(&replica));
         if is_new {
