@@ -265,7 +265,9 @@ impl ReplicaManager {
         let _one_at_a_time = self.moves.requests.lock().await;
         let before = self.moves.shared.under_way.lock().get(&id).cloned();
         if let Some(before) = before {
-            if before.future.is_in(target) {
+            // A person's move must not be cancelled or slowed down as the broker's own.
+            let takes_over = before.balanced_bytes.is_some() && balanced_bytes.is_none();
+            if before.future.is_in(target) && !takes_over {
                 return Ok(());
             }
             before.cancel();

@@ -532,6 +532,7 @@ async fn a_move_that_nobody_has_asked_for_can_be_cancelled_after_a_restart() {
         }
         world.replicas.stop_moves().await;
         drop(partition);
+        submit_and_wait(&world.replicas.stores()[1], vec![Write::Barrier]).await.unwrap();
 
         world.stores[0].hold();
         world.restart().await;
