@@ -89,10 +89,13 @@ impl Observations {
 
     pub fn stray_reports(&self, image: &MetadataImage) -> StrayReports {
         let marked = image.node_marks().map(|(id, _)| id);
+        let damage = self.damage_reports(image);
         StrayReports {
             by_broker: self.strays.iter().map(|(id, (_, report))| (*id, Arc::clone(report))).collect(),
             long_down: marked.filter(|id| self.is_down_for(*id, strays::RESTART_PATIENCE)).collect(),
             starting: BTreeSet::new(),
+            with_lost_objects: damage.with_lost_objects(image),
+            awaits_usage: !damage.silent.is_empty(),
         }
     }
 

@@ -25,6 +25,22 @@ pub struct DamageReports {
     pub silent: BTreeSet<BrokerId>,
 }
 
+impl DamageReports {
+    /// The last report of a broker that is down counts only while no running replica can tell.
+    pub fn with_lost_objects(&self, image: &MetadataImage) -> BTreeSet<TopicIdPartition> {
+        let can_tell = |broker: &BrokerId| image.is_active(*broker) && !self.silent.contains(broker);
+        let counts = |broker: &BrokerId, id: &TopicIdPartition| {
+            image.partition(id).is_some_and(|state| can_tell(broker) || !state.replicas.iter().any(can_tell))
+        };
+
+        let mut found = BTreeSet::new();
+        for (broker, usage) in &self.by_broker {
+            found.extend(usage.with_lost_objects.iter().filter(|id| counts(broker, id)));
+        }
+        found
+    }
+}
+
 /// Says of which partitions no other registered broker is known to have all records. `None` if there are none.
 pub fn held_by(image: &MetadataImage, id: BrokerId) -> Option<String> {
     match name_partitions(image, &|_, state| depends_on(image, state, id)) {
@@ -61,12 +77,11 @@ pub fn needed_for_mending(image: &MetadataImage, reports: &DamageReports, id: Br
 }
 
 /// Says of which partitions the bucket has lost records that this broker may have. A running one has been asked for them.
+/// One that is down may have a former replica of any partition, because the balancer replaces it.
 pub fn needed_for_bucket(image: &MetadataImage, reports: &DamageReports, id: BrokerId) -> Option<String> {
-    let is_needed = |partition: &TopicIdPartition, state: &PartitionState| {
-        state.replicas.contains(&id)
-            && reports.by_broker.values().any(|usage| usage.with_lost_objects.contains(partition))
-    };
-    let named = name_partitions(image, &is_needed).filter(|_| !image.is_active(id))?;
+    let with_lost_objects = reports.with_lost_objects(image);
+    let named = name_partitions(image, &|partition, _| with_lost_objects.contains(partition));
+    let named = named.filter(|_| !image.is_active(id))?;
     Some(format!(
         "Broker {id} may have the last copy of records that the bucket has lost, in these partitions: {named}"
     ))
@@ -82,7 +97,7 @@ fn staying(state: &PartitionState, target: Option<&Replicas>) -> Replicas {
 fn first_unverified(image: &MetadataImage, state: &PartitionState, staying: &Replicas) -> Option<BrokerId> {
     let adds_none = staying.iter().all(|id| state.replicas.contains(id));
     let mut dropped = state.replicas.iter().copied().filter(|id| !staying.contains(id));
-    dropped.find(|id| adds_none && image.broker(*id).is_some() && !image.is_active(*id))
+    dropped.find(|id| adds_none && image.expects_broker(*id) && !image.is_active(*id))
 }
 
 /// Whether [`check_reassignment`] needs the reports.
@@ -102,7 +117,10 @@ pub(super) fn awaited_by_staying(
     let state = image.partition(id)?;
     let staying = staying(state, target);
     let is_damaged = |broker: &BrokerId| {
-        reports.silent.contains(broker) || reports.by_broker.get(broker).is_some_and(|usage| usage.damaged.contains(id))
+        let is_down = !image.is_active(*broker) && is_counted_on(state, *broker);
+        is_down
+            || reports.silent.contains(broker)
+            || reports.by_broker.get(broker).is_some_and(|usage| usage.damaged.contains(id))
     };
     let has_intact_copy = staying.iter().any(|broker| state.isr.contains(broker) && !is_damaged(broker));
 
@@ -119,7 +137,7 @@ pub fn check_reassignment(image: &MetadataImage, reports: &DamageReports, wish: 
     Err(ApiError::new(
         ResponseError::InvalidReplicaAssignment,
         format!(
-            "Broker {dropped} may have the last intact copy of records, because the replicas that would stay are damaged or have not reported yet. Start it, or run `ottla cluster unregister --force` if it is gone for good."
+            "Broker {dropped} may have the last intact copy of records, because the replicas that would stay are damaged, are down or have not reported yet. Start these brokers, or run `ottla cluster unregister --force` if broker {dropped} is gone for good."
         ),
     ))
 }
@@ -157,6 +175,7 @@ mod tests {
     use super::super::isr_tests::{FIRST, partition, world};
     use super::*;
     use crate::cluster::Delta;
+    use crate::cluster::metadata::adopted_brokers;
     use crate::cluster::metadata::apply::apply;
 
     #[test]
@@ -190,5 +209,47 @@ mod tests {
         apply(&mut image, &fenced.records, &mut Delta::default()).unwrap();
         assert!(needed_for_bucket(&image, &reports, 2).is_some());
         assert_eq!(needed_for_bucket(&image, &DamageReports::default(), 2), None);
+
+        let fenced = brokers::fence(&image, 3, image.broker(3).unwrap().epoch);
+        apply(&mut image, &fenced.records, &mut Delta::default()).unwrap();
+        assert!(needed_for_bucket(&image, &reports, 3).is_some(), "it may have been replaced");
+    }
+
+    #[test]
+    fn the_last_report_of_a_lost_object_ends_when_a_running_replica_has_none() {
+        let mut image = world(partition(&[1, 2], &[1, 2]));
+        let usage = Usage { with_lost_objects: [FIRST].into(), ..Usage::default() };
+        let reports = DamageReports { by_broker: [(2, Arc::new(usage))].into(), ..DamageReports::default() };
+
+        for (id, is_lost) in [(3, true), (2, false), (1, true)] {
+            let fenced = brokers::fence(&image, id, image.broker(id).unwrap().epoch);
+            apply(&mut image, &fenced.records, &mut Delta::default()).unwrap();
+            assert_eq!(reports.with_lost_objects(&image).contains(&FIRST), is_lost, "without broker {id}");
+        }
+    }
+
+    #[test]
+    fn a_reassignment_keeps_an_adopted_broker_that_has_not_started_yet() {
+        let usage = Usage { damaged: [FIRST].into(), ..Usage::default() };
+        let reports = DamageReports { by_broker: [(1, Arc::new(usage))].into(), ..DamageReports::default() };
+        let target = [1].into_iter().collect();
+        let mut image = world(partition(&[1, 77], &[1]));
+        assert_eq!(awaited_by_staying(&image, &reports, &FIRST, Some(&target)), None, "it is unregistered");
+
+        let adopted = adopted_brokers::await_all(&image);
+        apply(&mut image, &adopted, &mut Delta::default()).unwrap();
+        assert_eq!(awaited_by_staying(&image, &reports, &FIRST, Some(&target)), Some(77));
+    }
+
+    #[test]
+    fn a_replica_that_is_down_may_be_damaged_although_no_report_says_so() {
+        let mut image = world(partition(&[1, 2], &[1]));
+        for id in [2, 1] {
+            let fenced = brokers::fence(&image, id, image.broker(id).unwrap().epoch);
+            apply(&mut image, &fenced.records, &mut Delta::default()).unwrap();
+        }
+
+        let target = [1].into_iter().collect();
+        assert_eq!(awaited_by_staying(&image, &DamageReports::default(), &FIRST, Some(&target)), Some(2));
     }
 }

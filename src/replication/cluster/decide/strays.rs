@@ -77,6 +77,10 @@ pub struct StrayReports {
     pub long_down: BTreeSet<BrokerId>,
     /// The brokers that run, but cannot report yet.
     pub starting: BTreeSet<BrokerId>,
+    /// The partitions of which the bucket has lost records. Any broker that is down may have those.
+    pub with_lost_objects: BTreeSet<TopicIdPartition>,
+    /// Whether a running broker may still report one, as after a change of the controller.
+    pub awaits_usage: bool,
 }
 
 impl StrayReports {
@@ -176,7 +180,7 @@ pub fn note_checks(image: &MetadataImage, reports: &StrayReports) -> Vec<Record>
 }
 
 /// A broker that runs must have said that it has no last copy. One that is down cannot, and may never return. So only
-/// its earlier findings hold it up for long.
+/// its earlier findings hold it up for long, and records that the bucket has lost.
 pub fn hold_up(image: &MetadataImage, reports: &StrayReports, id: BrokerId) -> bool {
     let must_keep_records = matches!(image.node_mark(id), Some(NodeMark::Leaving(consent)) if !consent.lose_records);
     if !must_keep_records || image.broker(id).is_none() {
@@ -184,6 +188,9 @@ pub fn hold_up(image: &MetadataImage, reports: &StrayReports, id: BrokerId) -> b
     }
     if image.is_active(id) {
         return !reports.has_passed(image, id);
+    }
+    if reports.awaits_usage || !reports.with_lost_objects.is_empty() {
+        return true;
     }
 
     match reports.check(image, id) {
@@ -201,7 +208,7 @@ pub fn obstacles(image: &MetadataImage, reports: &StrayReports) -> Vec<String> {
 
         let mut doubts = reports.by_broker.get(&broker).into_iter().flat_map(|report| &report.doubts);
         if doubts.all(|(_, doubt)| doubt.awaits_check()) && !image.is_active(broker) && is_emptied(image, broker) {
-            sentences.push(explain_absence(image, broker));
+            sentences.push(explain_absence(image, reports, broker));
         }
     }
     sentences
@@ -242,11 +249,16 @@ fn explain_unreadable(node: BrokerId, folder: &str, error: &str) -> String {
     )
 }
 
-fn explain_absence(image: &MetadataImage, node: BrokerId) -> String {
+fn explain_absence(image: &MetadataImage, reports: &StrayReports, node: BrokerId) -> String {
     let reason = match image.stray_check(node) {
         Some(StrayCheck::HasFindings | StrayCheck::HadFindings) => {
             "it has reported that it may have the last copy of some records. Start it to learn which".to_owned()
         }
+        _ if !reports.with_lost_objects.is_empty() => format!(
+            "the bucket has lost records of {} that it may have. Start it, so that it checks its former replicas. Or put the objects back, or give their records up with `ottla delete-records`",
+            name_partitions(image, &Vec::from_iter(reports.with_lost_objects.iter().copied()))
+        ),
+        _ if reports.awaits_usage => "some running brokers have not reported to the controller yet".to_owned(),
         _ => format!(
             "it has stopped during its removal. Start it, so that it checks its former replicas. Otherwise it is removed when it has been down for {} s and holds no permission to restart",
             RESTART_PATIENCE.as_secs()

@@ -53,7 +53,7 @@ fn decide(
         (last_copies::needed_for_election(image, id), " Start all brokers of these partitions."),
         (
             last_copies::needed_for_bucket(image, reports, id),
-            " Start it, and let it run until `ottla bucket check` passes: the leader uploads its records again. If the check still fails some minutes after the broker is back in sync, it has none of them.",
+            " Start it. If it is no replica of these partitions any more, but `ottla nodes remove ID --dry-run` names them, add it with `ottla reassign-partitions`. The leader then uploads its records again, and `ottla bucket check` passes after some minutes.",
         ),
     ];
     let in_replicas = in_replicas.into_iter().filter(|_| image.expects_broker(id));

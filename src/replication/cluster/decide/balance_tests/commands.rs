@@ -336,6 +336,21 @@ fn a_removal_waits_for_a_restart_but_not_for_a_broker_that_was_down_before() {
 }
 
 #[test]
+fn a_dead_broker_is_not_removed_while_the_bucket_has_lost_records() {
+    for (consent, is_held_up) in [(NOTHING, true), (LOSE, false)] {
+        let mut model = Model::new(1, 2);
+        let id = model.assign_topic(1, &[1], GB);
+        model.kill_for_good(2);
+        assert_eq!(model.remove(2, consent), "");
+
+        let reports = StrayReports { with_lost_objects: [id].into(), ..model.facts().strays };
+        assert_eq!(strays::hold_up(&model.image, &reports, 2), is_held_up);
+        assert_eq!(strays::obstacles(&model.image, &reports).concat().contains("the bucket has lost"), is_held_up);
+        assert!(!strays::hold_up(&model.image, &model.facts().strays, 2));
+    }
+}
+
+#[test]
 fn a_stray_of_an_unknown_topic_is_named_by_its_id() {
     let mut model = Model::new(1, 2);
     let id = TopicIdPartition { topic_id: Uuid::from_u128(7), partition: 0 };
