@@ -127,7 +127,8 @@ fn search(image: &MetadataImage, loaded: &Transaction, partition: TopicIdPartiti
     })
 }
 
-/// An older client's receipts also show a member that has been created again, and topics that lost records may have added.
+/// Only an older client has receipts. They name topics by id, so they also show one that has been created again. Any
+/// topic in them counts, because the lost records may have added it. That is needless if it went before the transaction.
 fn has_used_deleted_topic(image: &MetadataImage, loaded: &Transaction) -> bool {
     loaded.partitions.keys().any(|name| image.topic(name).is_none())
         || loaded.receipts.topic_ids().any(|id| image.topic_by_id(id).is_none())
