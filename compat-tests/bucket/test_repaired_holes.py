@@ -1,14 +1,17 @@
 """The bucket gets a log with the hole of a repair. The broker that has these records was dropped while it was down."""
 
+import contextlib
 from collections.abc import Callable
 
-from kit import Site, Topic, ottla, says, value_of
-from nodes import Node, eventually, pause, resume
+from kit import EARLIEST_LOCAL, Site, Topic, ottla, says, value_of
+from nodes import Node, eventually, pause, resume, until
+from outcomes import TimeLimit
 from removed_strays import until_down
 from returned_records import DELETED, STAYS
 from runner import Schedule
-from stores import FolderStore
-from test_last_copies import spoil_disk
+from stores import FolderStore, MinioStore
+from test_faults import write_until_refused
+from test_last_copies import SMALL_DISK, spoil_disk
 from test_replicas import until_in_sync
 
 DAMAGED = 40
@@ -34,6 +37,13 @@ def upload_with_hole(site: Site, take_away: Callable[[Node], object] = Node.stop
     return topic, intact
 
 
+def bring_back(site: Site, topic: Topic, intact: Node) -> None:
+    site.restart(intact)
+    site.reassign(topic, [2, 3])
+    until_in_sync(topic, {2, 3})
+    eventually("they are back", lambda: topic.read() == list(range(100)))
+
+
 def check_saved(node: Node) -> None:
     eventually(f"node {node.node_id} saves them", lambda: SAVED in node.log)
     [saved] = (node.folder / "data" / "truncated" / "letters-0").iterdir()
@@ -45,15 +55,28 @@ def check_saved(node: Node) -> None:
 def test_records_that_have_come_back_are_saved_before_they_are_evicted(folder: FolderStore) -> None:
     with Site(folder, outside=2) as site:
         topic, intact = upload_with_hole(site)
-        site.restart(intact)
-        site.reassign(topic, [2, 3])
-        until_in_sync(topic, {2, 3})
-        eventually("they are back", lambda: topic.read() == list(range(100)))
+        bring_back(site, topic, intact)
 
+        # A log start above 0 must not pass for compaction.
+        site.delete_records(topic, 20)
         site.alter(topic, "local.retention.ms=1")
         topic.until_evicted(100)
         for node in (site.nodes[2], intact):
             check_saved(node)
+
+
+@Schedule(seconds=20)
+def test_a_full_disk_keeps_such_records_in_an_outage(minio: MinioStore) -> None:
+    with Site(minio, SMALL_DISK, outside=2) as site:
+        topic, intact = upload_with_hole(site)
+        bring_back(site, topic, intact)
+
+        with minio.away():
+            end = write_until_refused(topic, 100, 13_000)
+            # Longer than a bucket may be silent before that counts as an outage.
+            with contextlib.suppress(TimeLimit):
+                until("the records have left the disk", lambda: topic.offset(EARLIEST_LOCAL) > 0, 5)
+            topic.check(range(end))
 
 
 @Schedule(seconds=12)

@@ -183,6 +183,13 @@ async fn first_uncovered_copy(
         }
     }
     copies.check_disk_was_read()?;
+
+    // A lost footer may have kept `has_all_footers` from these.
+    for segment in &inventory.intact {
+        if !partition.verify_blocks(bucket, segment).await? {
+            return Ok(Some(segment.base_offset.max(partition.log().start_offset())));
+        }
+    }
     keep_undecided(partition, &uncovered, copies.unreached()).await?;
     Ok(None)
 }

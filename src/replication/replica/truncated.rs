@@ -1,9 +1,8 @@
 //! Saves the end of a follower's log to a file before it is truncated. After an unclean election, it may be the only
 //! copy of acknowledged records. The follower cannot tell: its high watermark is behind that of its last leader.
 //!
-//! Records that the bucket lacks are saved in the same way before an eviction.
-//!
 //! The files are `truncated/TOPIC-PARTITION/OFFSET.EPOCH.log` in the log directory, in the format of Kafka's segments.
+//! Records that the bucket lacks are saved before an eviction, with `evicted` in the place of the epoch.
 //! Only people delete those that end in [`KEPT`].
 
 use parking_lot::Mutex;
@@ -262,7 +261,11 @@ pub(super) async fn save_missing_in_archive(partition: &Partition, offsets: Rang
     if let Err(error) = write(log, offsets.clone(), &path, true).await {
         // This frees the space, and notes the time of the attempt.
         let _ = may_block(|| File::create(&path));
-        error!(%topic, partition = index, ?offsets, %file, %error, "cannot save records that the bucket lacks, so this replica evicts nothing behind them. Free some space: the next attempt comes within a minute. Or give them up with unclean.leader.election.enable=true for the topic");
+        if may_go_unsaved {
+            error!(%topic, partition = index, ?offsets, %file, %error, "cannot save records that the bucket lacks before evicting them");
+        } else {
+            error!(%topic, partition = index, ?offsets, %file, %error, "cannot save records that the bucket lacks, so this replica keeps them: it neither evicts them nor starts over from the bucket. Free some space: the next attempt comes within a minute. Or give them up with unclean.leader.election.enable=true for the topic");
+        }
         return Ok(may_go_unsaved);
     }
 

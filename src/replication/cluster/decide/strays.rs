@@ -33,6 +33,8 @@ pub enum Doubt {
     MissedRewind,
     /// The metadata knows neither the partition nor its deletion.
     Forgotten,
+    /// The bucket has got the log without some of its records.
+    Unarchived,
 }
 
 impl Doubt {
@@ -302,6 +304,10 @@ fn explain(image: &MetadataImage, node: BrokerId, doubt: Doubt, ids: &[TopicIdPa
         }
         Doubt::MissedRewind => format!(
             "{what} with records that may have been lost in an unclean election or a restore. {add_back}: it then saves such records in truncated/ of its log directory"
+        ),
+        Doubt::Unarchived => format!(
+            "{what} with records that a repair had given up before their upload to the bucket. Stop the node, copy its log directories, and use `ottla store salvage` on the records/ folder in each. Then delete the former replicas with `ottla store strays --remove --config server.properties --topic-id ID --partition N` (topic ids: {}), and start it again",
+            name_topic_ids(ids)
         ),
         Doubt::Forgotten => format!(
             "{} {} that the metadata does not know (topic ids: {}). These may be topics that were deleted before the upgrade to 0.3.0, or that a restore has forgotten. To delete the records, stop the node, run `ottla store strays --remove --config server.properties --topic-id ID` for each id, and start it again. To keep them, stop the node, copy its log directories, and use `ottla store salvage` on the records/ folder in each",

@@ -21,7 +21,7 @@ mod tests;
 use bytes::Bytes;
 
 use super::{LogError, PartitionLog};
-use crate::store::{StateKind, StateRow};
+use crate::store::{LocalId, LogStore, StateKind, StateRow, StoreError};
 
 /// The key of the row that holds the clean end.
 pub const CLEAN_END: &[u8] = b"clean-end";
@@ -47,6 +47,13 @@ const EARLIER_CLEAN_END: &[u8] = b"earlier-clean-end";
 pub(super) fn earlier_clean_end_row(offset: i64) -> StateRow {
     let value = Some(Bytes::copy_from_slice(&offset.to_be_bytes()));
     StateRow { kind: StateKind::Partition, key: Bytes::from_static(EARLIER_CLEAN_END), value }
+}
+
+/// Whether this log has ever had a clean part, also under Kafka. Blocks for an index read.
+pub fn was_compacted(store: &dyn LogStore, local_id: LocalId) -> Result<bool, StoreError> {
+    let rows = store.state(local_id, StateKind::Partition)?;
+    let mut ends = rows.iter().filter(|(key, _)| key == CLEAN_END || key == EARLIER_CLEAN_END);
+    Ok(ends.any(|(_, offset)| offset.iter().any(|byte| *byte != 0)))
 }
 
 impl PartitionLog {

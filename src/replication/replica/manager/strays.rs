@@ -116,8 +116,8 @@ impl Checks {
 
     /// Keeps only the faults that were found.
     fn begin_anew(&mut self, absences: u64) {
-        let Self { has_last_copy, is_leader_damaged, has_lost_end, .. } = *self;
-        *self = Self { has_last_copy, is_leader_damaged, has_lost_end, absences, ..Self::default() };
+        let Self { has_last_copy, unarchived_offset, is_leader_damaged, has_lost_end, .. } = *self;
+        *self = Self { has_last_copy, unarchived_offset, is_leader_damaged, has_lost_end, absences, ..Self::default() };
     }
 
     fn is_handed_over(&self) -> bool {
@@ -219,6 +219,7 @@ impl ReplicaManager {
         let registered_at = image.broker(self.options.broker_id).map(|broker| broker.epoch);
         let by_others = if image.brokers().count() > 1 { MOST_BY_OTHERS } else { 0 };
         let (mut kept, mut kept_bytes) = (0, 0);
+        let mut unassigned = Vec::new();
         for (id, found) in &unclaimed {
             let Some(store) = self.options.stores.get(found.store) else { continue };
             let rows = rows::read(&**store, found.row.local_id)?;
@@ -251,12 +252,13 @@ impl ReplicaManager {
             } else if is_over {
                 warn!(partition = %id, bytes, since_ms = stray.since_ms, %log_dir, "set aside a partition of no topic");
             } else if image.partition(id).is_some() {
-                self.report_kept(image, id);
+                unassigned.push(*id);
             } else {
                 (kept, kept_bytes) = (kept + 1, kept_bytes + bytes);
             }
         }
         self.mark_last_copies(image);
+        Self::report_unassigned(image, &unassigned);
         if kept > 0 {
             error!(
                 partitions = kept,
@@ -420,7 +422,7 @@ impl ReplicaManager {
             self.change_checks(&id, |checks| *checks = Checks { verified_end, has_last_copy, ..*checks });
         };
 
-        // No object ever gets these records, so another download would show nothing new.
+        // Nothing uploads an intact object again, so a download in each round would only cost money.
         if checks.unarchived_offset.is_some_and(|offset| offset >= archive.start_offset) {
             return Ok(false);
         }
@@ -587,6 +589,7 @@ impl ReplicaManager {
             stray.checks.has_last_copy &= !has_other_copy;
             stray.checks.is_leader_damaged &= !has_other_copy;
             stray.checks.has_lost_end &= !has_other_copy;
+            stray.checks.unarchived_offset.take_if(|_| has_other_copy);
         });
         has_other_copy
     }

@@ -8,6 +8,7 @@
 //! A footer does not show damage in the blocks, so a replica downloads the whole object. Only the followers of the leader
 //! that has uploaded it leave that to their leader: it keeps its copy until the object has passed. If it has evicted long
 //! before them, does not answer, or may run 0.2.0, they download the object too (`archive/local_starts.rs`).
+//! So do followers that are out of sync, or whose leader has holes ([`gaps`]).
 
 mod gaps;
 
@@ -270,7 +271,7 @@ impl Partition {
         match self.evict_below(offset).await {
             Err(LogError::Bucket(_)) if known.archiving.is_in_outage() && self.may_evict_unseen(&known) => {
                 let reason = Reason::EvictedInOutage { archive_end: self.evictable_end() };
-                self.drop_from_disk(offset, reason).await?;
+                self.drop_from_disk(self.save_records_in_gaps(offset).await?, reason).await?;
             }
             Err(LogError::Bucket(_)) | Ok(()) => {}
             Err(error) => return Err(error),
@@ -285,7 +286,7 @@ impl Partition {
         let has_missed_claim = self.handled_claim().is_some_and(|handled| handled != claim);
         let others_know_no_loss = self.leadership().replicas == 1 || known.archiving.others_know_no_loss(&self.id());
         let is_loss_ruled_out = others_know_no_loss && !has_missed_claim && !self.is_suspect(0..i64::MAX);
-        is_loss_ruled_out && !self.may_end_with_lost_records(&known.archive)
+        is_loss_ruled_out && !self.may_end_with_lost_records(&known.archive) && !self.may_have_unarchived_records()
     }
 
     /// The local start after an eviction by `retention`.

@@ -156,11 +156,14 @@ impl Partition {
 
     /// Call it after reading for a follower, so that it covers a hole that the mender has left during the read.
     pub fn has_holes_to_announce(&self) -> bool {
-        self.look_at_damage(|damage| damage.given_up.is_some() || !damage.copied_holes.is_empty())
+        let end_offset = self.look_at_damage(|damage| {
+            damage.given_up.iter().chain(&damage.copied_holes).map(|holes| holes.offsets.end).max()
+        });
+        end_offset.is_some_and(|end_offset| end_offset > self.start_offset())
     }
 
-    pub(in crate::replica) fn note_leader_has_holes(&self) {
-        self.leader_has_holes.store(true, Ordering::Release);
+    pub(in crate::replica) fn set_leader_has_holes(&self, has_holes: bool) {
+        self.leader_has_holes.store(has_holes, Ordering::Release);
     }
 
     /// Whether this log may have records that the leader has given up. A replica that is out of sync may have missed the

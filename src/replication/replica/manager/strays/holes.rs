@@ -9,6 +9,7 @@ use tracing::debug;
 use super::{Found, Partition, ReplicaManager};
 use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
+use crate::log::compaction::was_compacted;
 use crate::replica::holes::AskHoles;
 use crate::replica::truncated::first_record_in;
 use crate::store::{LogStore, PartitionRow, ReadRequest, StoreError};
@@ -38,10 +39,7 @@ impl ReplicaManager {
             match self.first_record(found, gap.start.max(from_offset)..gap.end.min(found.row.log_end_offset)).await {
                 Ok(None) => {}
                 Ok(unarchived_offset) => {
-                    self.change_checks(&id, |checks| {
-                        checks.unarchived_offset = unarchived_offset;
-                        checks.is_leader_damaged = true;
-                    });
+                    self.change_checks(&id, |checks| checks.unarchived_offset = unarchived_offset);
                     self.report_given_up(image, &id);
                     return true;
                 }
@@ -54,7 +52,7 @@ impl ReplicaManager {
         false
     }
 
-    /// Leaves out damaged runs.
+    /// Leaves out damaged runs, and logs that were compacted: another replica's compaction may have removed their values.
     async fn first_record(&self, found: &Found, mut offsets: Range<i64>) -> Result<Option<i64>, StoreError> {
         // A move may have taken it to another log directory since it was set aside.
         let place = found.suspended.as_ref().map(|partition| partition.log().place());
@@ -62,6 +60,10 @@ impl ReplicaManager {
             Some(place) => (&*place.store, place.local_id),
             None => (&**self.options.stores.get(found.store).ok_or(StoreError::Closed)?, found.row.local_id),
         };
+
+        if !offsets.is_empty() && was_compacted(store, local_id)? {
+            return Ok(None);
+        }
 
         while !offsets.is_empty() {
             let (from_offset, end_offset) = (offsets.start, offsets.end);

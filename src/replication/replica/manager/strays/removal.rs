@@ -46,6 +46,7 @@ impl ReplicaManager {
             Some(true) => None,
             _ if stray.checks.has_lost_end => Some(Doubt::MissedRewind),
             _ if stray.checks.has_last_copy => Some(Doubt::LostObject),
+            _ if stray.checks.unarchived_offset.is_some() => Some(Doubt::Unarchived),
             _ if stray.checks.is_leader_damaged => Some(Doubt::DamagedLeader),
             Some(false) => Some(Doubt::Unanswered),
             None => Some(Doubt::Unchecked),
@@ -85,13 +86,19 @@ impl ReplicaManager {
             self.forget_stray_checks();
         }
 
-        let has_found_fault =
-            |Stray { checks, .. }| checks.has_last_copy || checks.is_leader_damaged || checks.has_lost_end;
+        let has_found_fault = |Stray { checks, .. }| {
+            checks.has_last_copy
+                || checks.is_leader_damaged
+                || checks.has_lost_end
+                || checks.unarchived_offset.is_some()
+        };
         let is_wanted = |found: &Found| is_awaited || found.stray.is_some_and(has_found_fault);
         for found in self.strays().iter().filter(|found| is_wanted(found) && !is_checked(found)) {
             let can_pass = matches!(
                 self.doubt(image, found),
-                Some(Doubt::Unchecked | Doubt::Unanswered | Doubt::LostObject | Doubt::DamagedLeader)
+                Some(
+                    Doubt::Unchecked | Doubt::Unanswered | Doubt::LostObject | Doubt::DamagedLeader | Doubt::Unarchived
+                )
             );
             let is_old = found.stray.is_some_and(|stray| {
                 stray.has_other_copy == Some(true) && stray.checked_at.is_some_and(|at| at.elapsed() > RECHECK_AFTER)

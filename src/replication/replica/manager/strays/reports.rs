@@ -3,6 +3,7 @@
 use tracing::error;
 
 use super::super::ReplicaManager;
+use crate::cluster::decide::plan::obstacles::name_partitions;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::types::TopicIdPartition;
 
@@ -15,14 +16,14 @@ impl ReplicaManager {
         self.change_stray(id, |stray| std::mem::replace(&mut stray.is_reported, true)) == Some(false)
     }
 
-    /// Nothing proves that the metadata have seen this replica leave, so no check runs for it.
-    pub(super) fn report_kept(&self, image: &MetadataImage, id: &TopicIdPartition) {
-        error!(
-            topic = topic_of(image, id),
-            topic_id = %id.topic_id,
-            partition = id.partition,
-            "this broker has records of a partition that the metadata give to other brokers, and keeps them. If the partition lacks records, add this broker to it with `ottla reassign-partitions`. Otherwise delete them with `ottla store strays --remove --topic-id ID --partition N`"
-        );
+    /// Nothing proves that the metadata have seen these replicas leave, so only a person deletes them.
+    pub(super) fn report_unassigned(image: &MetadataImage, ids: &[TopicIdPartition]) {
+        if !ids.is_empty() {
+            error!(
+                "this broker has records of {} that the metadata give to other brokers. They are kept. If such a partition lacks records, add this broker to it with `ottla reassign-partitions`. Otherwise stop the broker: `ottla store strays` lists them, and `ottla store strays --remove --topic-id ID --partition N` removes one",
+                name_partitions(image, ids)
+            );
+        }
     }
 
     pub(super) fn report_damaged_leader(&self, image: &MetadataImage, id: &TopicIdPartition) {
@@ -41,12 +42,12 @@ impl ReplicaManager {
         }
 
         if image.archive(id).is_some_and(|archive| archive.tiered().is_some()) {
-            // Returned records do not reach the bucket, so an eviction would drop them again.
+            // Returned records do not reach the bucket.
             error!(
                 topic = topic_of(image, id),
                 topic_id = %id.topic_id,
                 partition = id.partition,
-                "a repair has given up records that a former replica on this broker may still have, so that replica stays. The partition is in the bucket without them, so do not add this broker to it. Stop the broker, copy its log directory, and save them with `ottla store salvage`. Then delete the replica with `ottla store strays --remove --topic-id ID --partition N`"
+                "a repair has given up records that a former replica on this broker may still have, so that replica stays. The partition is in the bucket without them. Stop the broker, copy its log directory, and save them with `ottla store salvage`. Then delete the replica with `ottla store strays --remove --topic-id ID --partition N`"
             );
         } else {
             error!(
