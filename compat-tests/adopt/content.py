@@ -89,6 +89,11 @@ def position(bootstrap: str, commit: int | None = None) -> int:
         consumer.close()
 
 
+def end_open_transaction(bootstrap: str) -> None:
+    """One that stays open across a power failure is in the way back."""
+    Producer(client(bootstrap, {"transactional.id": "open"})).init_transactions(LIMIT_S)
+
+
 def transact(bootstrap: str, value: str) -> None:
     """The producer that has left its transaction open comes back, and commits another one."""
     producer = Producer(client(bootstrap, {"transactional.id": "open"}))

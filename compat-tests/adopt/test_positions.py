@@ -64,6 +64,7 @@ def test_groups_that_are_ahead_of_a_lost_tail_go_back(tmp_path: pathlib.Path) ->
         site.node.changes["cordoned.log.dirs"] = str(site.node.folders[0])
         with site.ottla():
             tool(site, "configs", "--alter", "--group", "jobs", "--add-config", "share.auto.offset.reset=earliest")
+            content.end_open_transaction(site.bootstrap)
             content.write(site.bootstrap, "empty", ["kept"])
         with losing_writes(site.node.folders[0]), site.ottla() as [process]:
             content.write(site.bootstrap, "empty", ["soon lost"])
@@ -93,6 +94,7 @@ def test_a_share_group_that_has_lost_its_list_of_partitions_keeps_its_position(t
         site.node.changes |= STATE_TOPIC | {"cordoned.log.dirs": str(site.node.folders[1])}
         with site.ottla():
             tool(site, "configs", "--alter", "--group", "jobs", "--add-config", "share.auto.offset.reset=earliest")
+            content.end_open_transaction(site.bootstrap)
             content.write(site.bootstrap, "empty", ["first"])
         with losing_writes(site.node.folders[1]), site.ottla() as [process]:
             handle_until(site, "first")
@@ -155,6 +157,7 @@ def lose_a_read_record(site: Site, replicas: str) -> None:
     with site.ottla():
         until("all replicas in sync", lambda: content.is_in_sync(site), 0.2)
         tool(site, "topics", "--create", "--topic", "frail", "--replica-assignment", replicas)
+        content.end_open_transaction(site.bootstrap)
         content.write(site.bootstrap, "frail", ["kept"])
     with losing_writes(site.node.folders[0]), site.ottla() as processes:
         until("all replicas in sync", lambda: content.is_in_sync(site), 0.2)

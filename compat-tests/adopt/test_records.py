@@ -275,6 +275,7 @@ def test_kafka_gets_no_hole_that_another_replica_can_fill(site: Site) -> None:
 @volumes("4.3-three")
 def test_after_a_power_failure_the_logs_are_compared_before_the_way_back(site: Site) -> None:
     with site.ottla():
+        content.end_open_transaction(site.bootstrap)
         write(site.bootstrap, "plain", ["new"])
     last_run = next(site.node.folders[0].glob("*/last.run"))
     last_run.unlink()
