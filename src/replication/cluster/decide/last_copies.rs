@@ -26,11 +26,11 @@ pub struct DamageReports {
 }
 
 impl DamageReports {
-    /// The last report of a broker that is down counts only while no running replica can tell.
+    /// The last report of a broker that is down counts only while no running replica in the ISR can tell.
     pub fn with_lost_objects(&self, image: &MetadataImage) -> BTreeSet<TopicIdPartition> {
         let can_tell = |broker: &BrokerId| image.is_active(*broker) && !self.silent.contains(broker);
         let counts = |broker: &BrokerId, id: &TopicIdPartition| {
-            image.partition(id).is_some_and(|state| can_tell(broker) || !state.replicas.iter().any(can_tell))
+            image.partition(id).is_some_and(|state| can_tell(broker) || !state.isr.iter().any(can_tell))
         };
 
         let mut found = BTreeSet::new();

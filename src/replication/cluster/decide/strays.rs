@@ -260,7 +260,9 @@ fn explain_absence(image: &MetadataImage, reports: &StrayReports, node: BrokerId
             "the bucket has lost records of {} that it may have. Start it, so that it checks its former replicas. Or put the objects back, or give their records up with `ottla delete-records`",
             name_partitions(image, &Vec::from_iter(reports.with_lost_objects.iter().copied()))
         ),
-        _ if reports.awaits_usage => "some running brokers have not reported to the controller yet".to_owned(),
+        _ if reports.awaits_usage => {
+            "some running brokers have not reported to the controller yet. That normally takes seconds".to_owned()
+        }
         _ => format!(
             "it has stopped during its removal. Start it, so that it checks its former replicas. Otherwise it is removed when it has been down for {} s and holds no permission to restart",
             RESTART_PATIENCE.as_secs()
