@@ -122,7 +122,11 @@ impl Partition {
     /// a later one not. Damage counts as if a reader had found it.
     pub(in crate::replica) async fn check_awaited(&self) -> Result<(), LogError> {
         let noted = self.look_at_damage(|damage| damage.stored_awaited_from.filter(|_| damage.has_unchecked_note));
-        let Some(offset) = noted else { return Ok(()) };
+        let Some(offset) = noted else {
+            // A mending that has just ended may have removed the note.
+            self.change_damage(|damage| damage.has_unchecked_note &= damage.stored_awaited_from.is_some());
+            return Ok(());
+        };
 
         // From there on, the mender searches anyway.
         let unchecked_from = self.look_at_damage(|damage| damage.unchecked_from).unwrap_or(i64::MAX);
