@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Callable
 
-from kit import EARLIEST_LOCAL, Site, Topic, ottla, says, value_of
+from kit import EARLIEST_LOCAL, Site, Topic, ottla, same, says, value_of
 from nodes import Node, eventually, pause, resume, until
 from outcomes import TimeLimit
 from removed_strays import until_down
@@ -107,3 +107,12 @@ def test_a_former_replica_stays_although_no_replica_knows_the_hole_any_more(fold
         resume(intact)
         eventually("it decides", lambda: STAYS in intact.log or DELETED in intact.log)
         assert DELETED not in intact.log
+
+        # From now on, the gap could pass for compaction.
+        same(intact.stop(), 0)
+        site.tool("configs", "--alter", "--topic", topic.name, "--delete-config", "remote.storage.enable,local.retention.ms")
+        site.alter(topic, "cleanup.policy=compact,min.compaction.lag.ms=86400000")
+        eventually("all is on the disk", lambda: topic.offset(EARLIEST_LOCAL) == 0)
+        site.restart(intact)
+        eventually("it decides again", lambda: intact.log.count(STAYS) == 2 or "removed a partition" in intact.log)
+        assert "removed a partition" not in intact.log

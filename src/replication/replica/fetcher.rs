@@ -493,11 +493,10 @@ impl Session {
                 self.has_checks |= followed.refuse_truncation(&data, replicator);
             }
             followed.note_answer(&data);
-            let mut records = data.records.take().filter(|records| !records.is_empty() && data.error_code == 0);
-            let has_holes = holes::are_announced_in(&data);
-            if has_holes || records.is_some() {
-                followed.partition.set_leader_has_holes(has_holes);
+            if holes::are_announced_in(&data) {
+                followed.partition.note_leader_has_holes();
             }
+            let mut records = data.records.take().filter(|records| !records.is_empty() && data.error_code == 0);
             if followed.has_gap || followed.check != Check::Passed {
                 records = None;
             }

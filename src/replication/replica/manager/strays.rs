@@ -40,7 +40,9 @@ use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
-use super::super::rows::{self, CREATED_AT, LAST_COPY, LEADER_LACKS_END, SECOND_COPY, STRAY_KEPT, STRAY_SINCE, row};
+use super::super::rows::{
+    self, CREATED_AT, LAST_COPY, LEADER_LACKS_END, SECOND_COPY, STRAY_KEPT, STRAY_SINCE, UNARCHIVED, row,
+};
 use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
 use crate::bucket::BucketError;
 use crate::client::calls::CallError;
@@ -233,7 +235,8 @@ impl ReplicaManager {
                 && (has_moved_away || rows.number(CREATED_AT).is_some_and(has_seen));
             let may_be_newer = recognised.is_none() || old_mark == Some(KEPT_IN_RESTORE);
             let is_marked_as_last = rows.number(LAST_COPY).map(|mark| mark != 0);
-            let checks = Checks { has_lost_end: rows.number(LEADER_LACKS_END).is_some(), ..Checks::default() };
+            let has_lost_end = rows.number(LEADER_LACKS_END).is_some();
+            let checks = Checks { has_lost_end, unarchived_offset: rows.number(UNARCHIVED), ..Checks::default() };
             let new = Stray::new(since_ms.unwrap_or(now_ms), is_over);
             let stray = Stray { may_be_newer, is_marked_as_last, checks, ..new };
 
@@ -416,16 +419,15 @@ impl ReplicaManager {
     async fn is_in_bucket(&self, image: &MetadataImage, found: &Found) -> Result<bool, BucketError> {
         let id = found.row.id;
         let Some(checks) = self.checks(&id) else { return Ok(false) };
+        if self.has_unarchived_record(image, &id) {
+            return Ok(false);
+        }
+
         let Some(archive) = image.archive(&id) else { return Ok(true) };
         let Some(chain) = archive.tiered() else { return Ok(true) };
         let note = |verified_end, has_last_copy| {
             self.change_checks(&id, |checks| *checks = Checks { verified_end, has_last_copy, ..*checks });
         };
-
-        // Nothing uploads an intact object again, so a download in each round would only cost money.
-        if checks.unarchived_offset.is_some_and(|offset| offset >= archive.start_offset) {
-            return Ok(false);
-        }
 
         let mut next = checks.verified_end.max(found.row.log_start_offset).max(archive.start_offset);
         while next < found.row.log_end_offset.min(chain.end_offset()) {
@@ -490,7 +492,7 @@ impl ReplicaManager {
 
     /// The metadata contains a partition that was set aside.
     pub(super) fn unmark(&self, found: &Found) {
-        let marks = [STRAY_SINCE, STRAY_KEPT, SECOND_COPY, LAST_COPY, LEADER_LACKS_END];
+        let marks = [STRAY_SINCE, STRAY_KEPT, SECOND_COPY, LAST_COPY, LEADER_LACKS_END, UNARCHIVED];
         let no_marks = marks.map(|name| row(name, None)).into();
         self.store_marks(found, no_marks, "a partition that was set aside is in use again, but its mark could not be removed; the next start removes it");
     }
@@ -589,7 +591,6 @@ impl ReplicaManager {
             stray.checks.has_last_copy &= !has_other_copy;
             stray.checks.is_leader_damaged &= !has_other_copy;
             stray.checks.has_lost_end &= !has_other_copy;
-            stray.checks.unarchived_offset.take_if(|_| has_other_copy);
         });
         has_other_copy
     }

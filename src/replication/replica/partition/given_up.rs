@@ -162,8 +162,9 @@ impl Partition {
         end_offset.is_some_and(|end_offset| end_offset > self.start_offset())
     }
 
-    pub(in crate::replica) fn set_leader_has_holes(&self, has_holes: bool) {
-        self.leader_has_holes.store(has_holes, Ordering::Release);
+    /// It holds until the next start: a later leader may have started over from the bucket, and know nothing of them.
+    pub(in crate::replica) fn note_leader_has_holes(&self) {
+        self.leader_has_holes.store(true, Ordering::Release);
     }
 
     /// Whether this log may have records that the leader has given up. A replica that is out of sync may have missed the

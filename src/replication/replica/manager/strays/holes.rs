@@ -11,14 +11,30 @@ use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::log::compaction::was_compacted;
 use crate::replica::holes::AskHoles;
+use crate::replica::rows::{UNARCHIVED, row};
 use crate::replica::truncated::first_record_in;
 use crate::store::{LogStore, PartitionRow, ReadRequest, StoreError};
+use crate::types::TopicIdPartition;
 use crate::types::limits::RUN_TARGET_BYTES;
 
 impl ReplicaManager {
     /// For a replica that the image has just taken from this broker: whether it must pass [`Self::fills_no_hole`].
     pub(in crate::replica::manager) fn must_ask_for_holes(&self, image: &MetadataImage, partition: &Partition) -> bool {
         self.brokers.get().is_some() && image.partition(&partition.id()).is_some() && partition.may_fill_holes()
+    }
+
+    /// Whether [`Self::may_fill_gaps`] has found one that is not deleted yet. Nothing uploads an intact object again, and
+    /// a partition that leaves the bucket takes the gap along.
+    pub(super) fn has_unarchived_record(&self, image: &MetadataImage, id: &TopicIdPartition) -> bool {
+        let start_offset = image.archive(id).map_or(0, |archive| archive.start_offset);
+        let is_deleted = |offset: &mut i64| *offset < start_offset || image.partition(id).is_none();
+        self.change_checks(id, |checks| _ = checks.unarchived_offset.take_if(is_deleted));
+
+        let has_one = self.checks(id).is_some_and(|checks| checks.unarchived_offset.is_some());
+        if has_one {
+            self.report_given_up(image, id);
+        }
+        has_one
     }
 
     /// Whether the stray may have records from `from_offset` on in these gaps of an object.
@@ -40,6 +56,8 @@ impl ReplicaManager {
                 Ok(None) => {}
                 Ok(unarchived_offset) => {
                     self.change_checks(&id, |checks| checks.unarchived_offset = unarchived_offset);
+                    let mark = row(UNARCHIVED, unarchived_offset);
+                    self.store_marks(found, vec![mark], "cannot note that the bucket lacks a former replica's records");
                     self.report_given_up(image, &id);
                     return true;
                 }

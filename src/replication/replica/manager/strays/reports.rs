@@ -41,13 +41,14 @@ impl ReplicaManager {
             return;
         }
 
-        if image.archive(id).is_some_and(|archive| archive.tiered().is_some()) {
+        let is_unarchived = self.checks(id).is_some_and(|checks| checks.unarchived_offset.is_some());
+        if is_unarchived || image.archive(id).is_some_and(|archive| archive.tiered().is_some()) {
             // Returned records do not reach the bucket.
             error!(
                 topic = topic_of(image, id),
                 topic_id = %id.topic_id,
                 partition = id.partition,
-                "a repair has given up records that a former replica on this broker may still have, so that replica stays. The partition is in the bucket without them. Stop the broker, copy its log directory, and save them with `ottla store salvage`. Then delete the replica with `ottla store strays --remove --topic-id ID --partition N`"
+                "a repair has given up records that a former replica on this broker may still have, so that replica stays. The bucket has got the partition without them. Stop the broker, copy its log directory, and save them with `ottla store salvage`. Then delete the replica with `ottla store strays --remove --topic-id ID --partition N`"
             );
         } else {
             error!(
