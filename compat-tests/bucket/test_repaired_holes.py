@@ -1,6 +1,7 @@
 """The bucket gets a log with the hole of a repair. The broker that has these records was dropped while it was down."""
 
 import contextlib
+import re
 from collections.abc import Callable
 
 from kit import EARLIEST_LOCAL, Site, Topic, ottla, same, says, value_of
@@ -64,6 +65,10 @@ def test_records_that_have_come_back_are_saved_before_they_are_evicted(folder: F
         for node in (site.nodes[2], intact):
             check_saved(node)
 
+        saved = intact.folder / "data" / "truncated" / "letters-0"
+        ottla("store", "salvage", saved, "--bootstrap-server", site.node.bootstrap, "--to", "salvaged")
+        same(sorted(topic.read(20) + Topic(topic.servers, "salvaged").read()), list(range(20, 100)))
+
 
 @Schedule(seconds=20)
 def test_a_full_disk_keeps_such_records_in_an_outage(minio: MinioStore) -> None:
@@ -116,3 +121,11 @@ def test_a_former_replica_stays_although_no_replica_knows_the_hole_any_more(fold
         site.restart(intact)
         eventually("it decides again", lambda: intact.log.count(STAYS) == 2 or "removed a partition" in intact.log)
         assert "removed a partition" not in intact.log
+
+        # The way out that its log names.
+        same(intact.stop(), 0)
+        topic_id = re.findall(rf"{STAYS}.* topic_id=(\S+)", intact.log)[-1]
+        strays = ("store", "strays", "--config", intact.write_properties())
+        listed = ottla(*strays)
+        ottla(*strays, "--remove", "--topic-id", topic_id, "--partition", 0)
+        assert topic_id in listed and topic_id not in ottla(*strays), listed

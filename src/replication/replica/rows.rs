@@ -25,7 +25,7 @@ pub const SECOND_COPY: &[u8] = b"second-copy";
 pub const LAST_COPY: &[u8] = b"last-copy";
 /// Set on a stray while the leader's log lacks its end (`manager/strays/lost_ends.rs`).
 pub const LEADER_LACKS_END: &[u8] = b"leader-lacks-end";
-/// The offset of a stray's record that its intact object lacks (`manager/strays/holes.rs`).
+/// Set on a stray with records that their intact object lacks (`manager/strays/holes.rs`).
 pub const UNARCHIVED: &[u8] = b"unarchived";
 /// Set on the unfinished copy of a move that has ended. No start continues that move.
 pub const MOVE_ENDED: &[u8] = b"move-ended";

@@ -280,7 +280,7 @@ pub(super) async fn save_missing_in_archive(partition: &Partition, offsets: Rang
 async fn has_records(log: &PartitionLog, mut offsets: Range<i64>) -> Result<bool, LogError> {
     while !offsets.is_empty() {
         let records = read_intact(log, offsets.clone()).await?;
-        if records.pieces.iter().any(|piece| first_record_in(piece, &offsets).is_some()) {
+        if records.pieces.iter().any(|piece| has_records_in(piece, &offsets)) {
             return Ok(true);
         }
 
@@ -292,11 +292,11 @@ async fn has_records(log: &PartitionLog, mut offsets: Range<i64>) -> Result<bool
     Ok(false)
 }
 
-/// The last offset of the first batch among these offsets that has a producer's records.
-pub(super) fn first_record_in(batches: &[u8], offsets: &Range<i64>) -> Option<i64> {
-    let headers = Batches::new(batches).map_while(Result::ok).map(|batch| batch.header);
-    let with_records = headers.filter(|header| header.record_count > 0 && !header.attributes.is_control());
-    with_records.map(|header| header.last_offset()).find(|offset| offsets.contains(offset))
+/// Whether a batch among these offsets has a producer's records.
+pub(super) fn has_records_in(batches: &[u8], offsets: &Range<i64>) -> bool {
+    Batches::new(batches).map_while(Result::ok).map(|batch| batch.header).any(|header| {
+        header.record_count > 0 && !header.attributes.is_control() && offsets.contains(&header.last_offset())
+    })
 }
 
 /// A store in memory has no folder. If the disk cannot say that, the attempt to save fails too.

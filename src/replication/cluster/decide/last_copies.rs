@@ -116,15 +116,15 @@ pub(super) fn awaited_by_staying(
 ) -> Option<BrokerId> {
     let state = image.partition(id)?;
     let staying = staying(state, target);
-    let is_damaged = |broker: &BrokerId| {
+    let may_be_damaged = |broker: &BrokerId| {
         let is_down = !image.is_active(*broker) && is_counted_on(state, *broker);
         is_down
             || reports.silent.contains(broker)
             || reports.by_broker.get(broker).is_some_and(|usage| usage.damaged.contains(id))
     };
-    let has_intact_copy = staying.iter().any(|broker| state.isr.contains(broker) && !is_damaged(broker));
+    let has_intact_copy = staying.iter().any(|broker| state.isr.contains(broker) && !may_be_damaged(broker));
 
-    first_unverified(image, state, &staying).filter(|_| staying.iter().any(is_damaged) && !has_intact_copy)
+    first_unverified(image, state, &staying).filter(|_| staying.iter().any(may_be_damaged) && !has_intact_copy)
 }
 
 /// # Errors
@@ -178,6 +178,11 @@ mod tests {
     use crate::cluster::metadata::adopted_brokers;
     use crate::cluster::metadata::apply::apply;
 
+    fn fence(image: &mut MetadataImage, id: BrokerId) {
+        let fenced = brokers::fence(image, id, image.broker(id).unwrap().epoch);
+        apply(image, &fenced.records, &mut Delta::default()).unwrap();
+    }
+
     #[test]
     fn only_a_registered_replica_with_all_records_is_another_copy() {
         let is_held = |replicas: &[BrokerId], isr: &[BrokerId]| held_by(&world(partition(replicas, isr)), 1).is_some();
@@ -205,13 +210,11 @@ mod tests {
         let reports = DamageReports { by_broker: [(1, Arc::new(usage))].into(), ..DamageReports::default() };
         assert_eq!(needed_for_bucket(&image, &reports, 2), None);
 
-        let fenced = brokers::fence(&image, 2, image.broker(2).unwrap().epoch);
-        apply(&mut image, &fenced.records, &mut Delta::default()).unwrap();
+        fence(&mut image, 2);
         assert!(needed_for_bucket(&image, &reports, 2).is_some());
         assert_eq!(needed_for_bucket(&image, &DamageReports::default(), 2), None);
 
-        let fenced = brokers::fence(&image, 3, image.broker(3).unwrap().epoch);
-        apply(&mut image, &fenced.records, &mut Delta::default()).unwrap();
+        fence(&mut image, 3);
         assert!(needed_for_bucket(&image, &reports, 3).is_some(), "it may have been replaced");
     }
 
@@ -222,10 +225,13 @@ mod tests {
         let reports = DamageReports { by_broker: [(2, Arc::new(usage))].into(), ..DamageReports::default() };
 
         for (id, is_lost) in [(3, true), (2, false), (1, true)] {
-            let fenced = brokers::fence(&image, id, image.broker(id).unwrap().epoch);
-            apply(&mut image, &fenced.records, &mut Delta::default()).unwrap();
+            fence(&mut image, id);
             assert_eq!(reports.with_lost_objects(&image).contains(&FIRST), is_lost, "without broker {id}");
         }
+
+        let mut image = world(partition(&[1, 2], &[2]));
+        fence(&mut image, 2);
+        assert!(reports.with_lost_objects(&image).contains(&FIRST), "broker 1 was away, and has not heard of it");
     }
 
     #[test]
@@ -245,8 +251,7 @@ mod tests {
     fn a_replica_that_is_down_may_be_damaged_although_no_report_says_so() {
         let mut image = world(partition(&[1, 2], &[1]));
         for id in [2, 1] {
-            let fenced = brokers::fence(&image, id, image.broker(id).unwrap().epoch);
-            apply(&mut image, &fenced.records, &mut Delta::default()).unwrap();
+            fence(&mut image, id);
         }
 
         let target = [1].into_iter().collect();

@@ -33,7 +33,7 @@ pub enum Doubt {
     MissedRewind,
     /// The metadata knows neither the partition nor its deletion.
     Forgotten,
-    /// The bucket has got the log without some of its records.
+    /// It has records that their intact object lacks.
     Unarchived,
 }
 

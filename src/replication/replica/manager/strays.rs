@@ -91,8 +91,8 @@ struct Checks {
     verified_end: i64,
     /// Whether the object with the next record is lost.
     has_last_copy: bool,
-    /// The offset of a record that its intact object lacks.
-    unarchived_offset: Option<i64>,
+    /// Whether an intact object lacks some of its records.
+    has_unarchived: bool,
     /// The leader has read its own records below this offset.
     scrubbed_end: i64,
     /// Which leader that was.
@@ -118,8 +118,8 @@ impl Checks {
 
     /// Keeps only the faults that were found.
     fn begin_anew(&mut self, absences: u64) {
-        let Self { has_last_copy, unarchived_offset, is_leader_damaged, has_lost_end, .. } = *self;
-        *self = Self { has_last_copy, unarchived_offset, is_leader_damaged, has_lost_end, absences, ..Self::default() };
+        let Self { has_last_copy, has_unarchived, is_leader_damaged, has_lost_end, .. } = *self;
+        *self = Self { has_last_copy, has_unarchived, is_leader_damaged, has_lost_end, absences, ..Self::default() };
     }
 
     fn is_handed_over(&self) -> bool {
@@ -236,7 +236,8 @@ impl ReplicaManager {
             let may_be_newer = recognised.is_none() || old_mark == Some(KEPT_IN_RESTORE);
             let is_marked_as_last = rows.number(LAST_COPY).map(|mark| mark != 0);
             let has_lost_end = rows.number(LEADER_LACKS_END).is_some();
-            let checks = Checks { has_lost_end, unarchived_offset: rows.number(UNARCHIVED), ..Checks::default() };
+            let checks =
+                Checks { has_lost_end, has_unarchived: rows.number(UNARCHIVED).is_some(), ..Checks::default() };
             let new = Stray::new(since_ms.unwrap_or(now_ms), is_over);
             let stray = Stray { may_be_newer, is_marked_as_last, checks, ..new };
 
@@ -419,7 +420,7 @@ impl ReplicaManager {
     async fn is_in_bucket(&self, image: &MetadataImage, found: &Found) -> Result<bool, BucketError> {
         let id = found.row.id;
         let Some(checks) = self.checks(&id) else { return Ok(false) };
-        if self.has_unarchived_record(image, &id) {
+        if self.has_unarchived_records(image, found) {
             return Ok(false);
         }
 

@@ -31,7 +31,7 @@ pub(super) fn has_ended(future: &FutureLog) -> bool {
     rows::read(&**future.store(), future.local_id()).is_ok_and(|rows| rows.number(rows::MOVE_ENDED).is_some())
 }
 
-/// For the next start.
+/// So that the next start knows that the broker has begun this move by itself.
 pub(super) fn mark_as_unasked(future: &FutureLog, balanced_bytes: u64) {
     let state = vec![rows::row(rows::MOVE_UNASKED, Some(balanced_bytes.cast_signed()))];
     // If this fails, so does the copy.

@@ -2,7 +2,7 @@
 //! reads them again, and people could unregister the broker that has the last intact copy.
 //!
 //! It also notes those that no replica has: a broker that was unregistered may bring them back. The next process
-//! searches for them only when such a broker comes, because it is out of the ISR during a search.
+//! searches for them only when such a broker comes, because a search takes this replica out of the ISR.
 
 use tracing::debug;
 

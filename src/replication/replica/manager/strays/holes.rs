@@ -12,9 +12,8 @@ use crate::cluster::metadata::image::MetadataImage;
 use crate::log::compaction::was_compacted;
 use crate::replica::holes::AskHoles;
 use crate::replica::rows::{UNARCHIVED, row};
-use crate::replica::truncated::first_record_in;
+use crate::replica::truncated::has_records_in;
 use crate::store::{LogStore, PartitionRow, ReadRequest, StoreError};
-use crate::types::TopicIdPartition;
 use crate::types::limits::RUN_TARGET_BYTES;
 
 impl ReplicaManager {
@@ -23,18 +22,19 @@ impl ReplicaManager {
         self.brokers.get().is_some() && image.partition(&partition.id()).is_some() && partition.may_fill_holes()
     }
 
-    /// Whether [`Self::may_fill_gaps`] has found one that is not deleted yet. Nothing uploads an intact object again, and
-    /// a partition that leaves the bucket takes the gap along.
-    pub(super) fn has_unarchived_record(&self, image: &MetadataImage, id: &TopicIdPartition) -> bool {
-        let start_offset = image.archive(id).map_or(0, |archive| archive.start_offset);
-        let is_deleted = |offset: &mut i64| *offset < start_offset || image.partition(id).is_none();
-        self.change_checks(id, |checks| _ = checks.unarchived_offset.take_if(is_deleted));
+    /// Whether the stray is known to have records that the bucket lacks. That holds until all its offsets are deleted:
+    /// the search ends at the first such record, and no object shows the others once the partition has left the bucket.
+    pub(super) fn has_unarchived_records(&self, image: &MetadataImage, found: &Found) -> bool {
+        let PartitionRow { id, log_end_offset, .. } = &found.row;
+        let are_deleted = image.partition(id).is_none()
+            || image.archive(id).is_some_and(|archive| archive.start_offset >= *log_end_offset);
+        self.change_checks(id, |checks| checks.has_unarchived &= !are_deleted);
 
-        let has_one = self.checks(id).is_some_and(|checks| checks.unarchived_offset.is_some());
-        if has_one {
+        let has_some = self.checks(id).is_some_and(|checks| checks.has_unarchived);
+        if has_some {
             self.report_given_up(image, id);
         }
-        has_one
+        has_some
     }
 
     /// Whether the stray may have records from `from_offset` on in these gaps of an object.
@@ -52,11 +52,11 @@ impl ReplicaManager {
         }
 
         for gap in gaps {
-            match self.first_record(found, gap.start.max(from_offset)..gap.end.min(found.row.log_end_offset)).await {
-                Ok(None) => {}
-                Ok(unarchived_offset) => {
-                    self.change_checks(&id, |checks| checks.unarchived_offset = unarchived_offset);
-                    let mark = row(UNARCHIVED, unarchived_offset);
+            match self.has_records(found, gap.start.max(from_offset)..gap.end.min(found.row.log_end_offset)).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    self.change_checks(&id, |checks| checks.has_unarchived = true);
+                    let mark = row(UNARCHIVED, Some(1));
                     self.store_marks(found, vec![mark], "cannot note that the bucket lacks a former replica's records");
                     self.report_given_up(image, &id);
                     return true;
@@ -71,7 +71,7 @@ impl ReplicaManager {
     }
 
     /// Leaves out damaged runs, and logs that were compacted: another replica's compaction may have removed their values.
-    async fn first_record(&self, found: &Found, mut offsets: Range<i64>) -> Result<Option<i64>, StoreError> {
+    async fn has_records(&self, found: &Found, mut offsets: Range<i64>) -> Result<bool, StoreError> {
         // A move may have taken it to another log directory since it was set aside.
         let place = found.suspended.as_ref().map(|partition| partition.log().place());
         let (store, local_id): (&dyn LogStore, _) = match &place {
@@ -80,7 +80,7 @@ impl ReplicaManager {
         };
 
         if !offsets.is_empty() && was_compacted(store, local_id)? {
-            return Ok(None);
+            return Ok(false);
         }
 
         while !offsets.is_empty() {
@@ -94,13 +94,12 @@ impl ReplicaManager {
                 }
                 read => read?,
             };
-            let mut pieces = runs.iter().flat_map(|run| &run.pieces);
-            if let Some(offset) = pieces.find_map(|piece| first_record_in(piece, &offsets)) {
-                return Ok(Some(offset));
+            if runs.iter().flat_map(|run| &run.pieces).any(|piece| has_records_in(piece, &offsets)) {
+                return Ok(true);
             }
             offsets.start = runs.last().map_or(end_offset, |run| run.info.last_offset + 1);
         }
-        Ok(None)
+        Ok(false)
     }
 
     /// While this broker was away, a repair may have given up records that the stray has.

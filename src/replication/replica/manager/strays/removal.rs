@@ -46,7 +46,7 @@ impl ReplicaManager {
             Some(true) => None,
             _ if stray.checks.has_lost_end => Some(Doubt::MissedRewind),
             _ if stray.checks.has_last_copy => Some(Doubt::LostObject),
-            _ if stray.checks.unarchived_offset.is_some() => Some(Doubt::Unarchived),
+            _ if stray.checks.has_unarchived => Some(Doubt::Unarchived),
             _ if stray.checks.is_leader_damaged => Some(Doubt::DamagedLeader),
             Some(false) => Some(Doubt::Unanswered),
             None => Some(Doubt::Unchecked),
@@ -87,10 +87,7 @@ impl ReplicaManager {
         }
 
         let has_found_fault = |Stray { checks, .. }| {
-            checks.has_last_copy
-                || checks.is_leader_damaged
-                || checks.has_lost_end
-                || checks.unarchived_offset.is_some()
+            checks.has_last_copy || checks.is_leader_damaged || checks.has_lost_end || checks.has_unarchived
         };
         let is_wanted = |found: &Found| is_awaited || found.stray.is_some_and(has_found_fault);
         for found in self.strays().iter().filter(|found| is_wanted(found) && !is_checked(found)) {

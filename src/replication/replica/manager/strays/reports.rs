@@ -41,7 +41,7 @@ impl ReplicaManager {
             return;
         }
 
-        let is_unarchived = self.checks(id).is_some_and(|checks| checks.unarchived_offset.is_some());
+        let is_unarchived = self.checks(id).is_some_and(|checks| checks.has_unarchived);
         if is_unarchived || image.archive(id).is_some_and(|archive| archive.tiered().is_some()) {
             // Returned records do not reach the bucket.
             error!(
